@@ -3,7 +3,7 @@
 use anyhow::Result;
 use meridian_harness::conditions::{self, NARROW, PAUSE, SLOW_READ, SLOW_SYNC, Size};
 use meridian_harness::http::Client;
-use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, PATIENCE, Scratch, wait_until};
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, PATIENCE, Scratch, members, wait_until};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::fs;
@@ -240,9 +240,10 @@ fn keys(node: &NodeProcess, bucket: &str) -> Result<BTreeSet<String>> {
 }
 
 fn connected(status: &Json) -> Vec<&str> {
-    let members = status["members"].as_array().into_iter().flatten();
-    let mut names: Vec<_> =
-        members.filter(|it| it["state"] == "connected").filter_map(|it| it["name"].as_str()).collect();
+    let mut names: Vec<_> = members(status)
+        .filter(|it| it["state"] == "connected")
+        .filter_map(|it| it["name"].as_str())
+        .collect();
     names.sort_unstable();
     names
 }

@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 use meridian_client::{Client, Lock};
-use meridian_harness::{NodeProcess, eventually, resp, wait_until};
+use meridian_harness::resp::{Connection, Frame};
+use meridian_harness::{NodeProcess, eventually, wait_until};
 use serde_json::{Value as Json, json};
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
@@ -117,14 +117,12 @@ async fn strong_round(client: &Client, lock: &Lock, round: u64) -> Result<()> {
 
 /// Writes each type of Redis. It fails if the node, or the home of the keys, stops meanwhile.
 fn redis_round(address: SocketAddr, round: u64) -> Result<()> {
-    let mut stream = BufReader::new(TcpStream::connect(address)?);
+    let mut connection = Connection::try_open(address)?;
     let writes =
         [format!("SET text:{round} {round}"), format!("HSET hash {round} x"), format!("SADD set {round}")];
     for command in writes.iter().map(String::as_str).chain(["INCR count"]) {
-        stream.get_mut().write_all(&resp::encode_line(command))?;
-        let mut reply = String::new();
-        stream.read_line(&mut reply)?;
-        ensure!(reply.starts_with(['+', ':']), "{command}: {reply}");
+        let reply = connection.pipeline(&[command])?.remove(0);
+        ensure!(matches!(reply, Frame::Status(_) | Frame::Integer(_)), "{command}: {reply}");
     }
     Ok(())
 }

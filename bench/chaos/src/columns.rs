@@ -47,11 +47,6 @@ impl Column {
         }
     }
 
-    /// Returns true if a read must include everything that any earlier read has returned.
-    pub fn is_linearizable(self) -> bool {
-        matches!(self, Column::Strong | Column::Etcd)
-    }
-
     /// Returns true if a request needs no other region.
     pub fn stays_in_region(self) -> bool {
         matches!(self, Column::Local | Column::Session | Column::RegionQuorum)

@@ -16,7 +16,7 @@
 //! - `timeline`: the part of the page with each second of the run;
 //! - `markup`: pieces of HTML for these;
 //! - [`measure`]: latency, lag, traffic, filling and failover, each by itself;
-//! - `threads`: pauses, polls and results of client threads.
+//! - `threads`: polls and results of client threads.
 
 pub mod clients;
 pub mod columns;

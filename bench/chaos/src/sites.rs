@@ -5,7 +5,7 @@
 use crate::clients::RATE;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
-use meridian_harness::{Cluster, ClusterBuilder, NodeProcess};
+use meridian_harness::{Cluster, ClusterBuilder, NodeProcess, members};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -102,9 +102,8 @@ pub(crate) fn delay(from: usize, to: usize) -> Duration {
 pub(crate) fn check_holders(cluster: &Cluster, count: usize) -> Result<()> {
     let view = cluster.nodes[0].status()?;
     for region in REGIONS {
-        let members = view["members"].as_array().into_iter().flatten();
         let holders =
-            members.filter(|member| member["region"] == region && member["shards"] == view["shards"]);
+            members(&view).filter(|member| member["region"] == region && member["shards"] == view["shards"]);
         ensure!(holders.count() == count, "not {count} nodes in {region} hold all shards: {view}");
     }
     Ok(())
@@ -113,7 +112,6 @@ pub(crate) fn check_holders(cluster: &Cluster, count: usize) -> Result<()> {
 /// Returns the region of the coordinator, which leads the strong keys; `None` if there is none.
 pub(crate) fn leader(cluster: &Cluster) -> Result<Option<usize>> {
     let view = cluster.nodes[0].status()?;
-    let mut members = view["members"].as_array().into_iter().flatten();
-    let leader = members.find(|member| member["name"] == view["coordinator"]);
+    let leader = members(&view).find(|member| member["name"] == view["coordinator"]);
     Ok(leader.and_then(|leader| REGIONS.iter().position(|region| leader["region"] == *region)))
 }

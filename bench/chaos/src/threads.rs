@@ -1,15 +1,8 @@
-//! Pauses, polls and results of the threads that send requests.
+//! Polls and results of the threads that send requests.
 
 use anyhow::Result;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
-
-/// Blocks until a time.
-pub(crate) fn pause_until(due: Instant) {
-    while let Some(left) = due.checked_duration_since(Instant::now()) {
-        thread::park_timeout(left);
-    }
-}
 
 /// Checks a condition at a fixed interval, which is the resolution of a measurement and limits the
 /// load that the checks add. Returns false if the end comes first.

@@ -28,9 +28,9 @@ use crate::cluster::Cluster;
 use crate::links::Bottleneck;
 use crate::node::NodeProcess;
 use crate::program::Program;
+use crate::wait::pause_until;
 use anyhow::{Result, ensure};
 use std::fs;
-use std::thread;
 use std::time::{Duration, Instant};
 
 /// Length of a pause of [`pause_repeatedly`], and of the time between two pauses.
@@ -44,9 +44,9 @@ pub const NARROW: Bottleneck = Bottleneck { bits_per_s: 8_000_000, queue: Durati
 /// If the node is not running.
 pub fn pause_repeatedly(node: &NodeProcess, times: usize) -> Result<()> {
     for _ in 0..times {
-        hold(PAUSE);
+        pause_until(Instant::now() + PAUSE);
         node.freeze()?;
-        hold(PAUSE);
+        pause_until(Instant::now() + PAUSE);
         node.go_on()?;
     }
     Ok(())
@@ -126,12 +126,4 @@ fn stop(node: &mut NodeProcess) -> Result<()> {
     let status = node.terminate()?;
     ensure!(status.success(), "{} stopped with {status}: {}", node.name(), node.log());
     Ok(())
-}
-
-/// Lets a time pass that is part of a condition.
-fn hold(time: Duration) {
-    let began = Instant::now();
-    while let Some(rest) = time.checked_sub(began.elapsed()) {
-        thread::park_timeout(rest);
-    }
 }

@@ -46,4 +46,4 @@ pub use process::{Output, Process, Signal, raise_file_limit};
 pub use program::{Program, binary};
 pub use scratch::{Scratch, copy_directory};
 pub use size::sized;
-pub use wait::{Deadline, PATIENCE, eventually, wait_until, wait_within};
+pub use wait::{Deadline, PATIENCE, eventually, pause_until, wait_until, wait_within};

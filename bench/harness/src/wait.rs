@@ -85,3 +85,10 @@ pub fn wait_within(time_max: Duration, mut is_so: impl FnMut() -> bool, seen: im
         }
     }
 }
+
+/// Blocks until a time in the schedule of a load or a fault. Tests wait for conditions instead.
+pub fn pause_until(due: Instant) {
+    while let Some(left) = due.checked_duration_since(Instant::now()) {
+        thread::park_timeout(left);
+    }
+}

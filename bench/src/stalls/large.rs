@@ -4,7 +4,7 @@ use crate::options::CeilingOptions;
 use crate::race::summary::quantile;
 use anyhow::{Result, ensure};
 use meridian_harness::resp::{Connection, Frame};
-use meridian_harness::{Cluster, NodeProcess, wait_within};
+use meridian_harness::{Cluster, NodeProcess, pause_until, wait_within};
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -118,7 +118,7 @@ fn run_scripts(node: &NodeProcess) -> Result<()> {
     for script in SCRIPTS {
         let reply = node.redis_client().call(&["EVAL", script, "0"]);
         ensure!(matches!(reply, Frame::Error(_)), "the script `{script}` has reached no limit");
-        wait_for(Instant::now() + Duration::from_millis(500));
+        pause_until(Instant::now() + Duration::from_millis(500));
     }
     Ok(())
 }
@@ -161,7 +161,7 @@ fn write_steadily(address: SocketAddr, mut due: Instant, is_done: &AtomicBool) -
     check(&connection.pipeline(&["SELECT 1"])?)?;
     let mut times_ms = Vec::new();
     while times_ms.is_empty() || !is_done.load(Ordering::Relaxed) {
-        wait_for(due);
+        pause_until(due);
         check(&connection.pipeline(&[format!("SET other-{} 1", times_ms.len() % 100)])?)?;
         times_ms.push(due.elapsed().as_secs_f64() * 1e3);
         due += INTERVAL * CLIENTS;
@@ -180,15 +180,8 @@ fn wait_idle(cluster: &Cluster) {
     };
     let is_idle = || {
         let before = portions();
-        wait_for(Instant::now() + IDLE_TIME);
+        pause_until(Instant::now() + IDLE_TIME);
         portions().zip(before).is_some_and(|(after, before)| after - before <= IDLE_PORTIONS_MAX)
     };
     wait_within(PURGE_TIME_MAX, is_idle, || "the nodes go on working".into());
-}
-
-/// Waits for a time of the schedule.
-fn wait_for(time: Instant) {
-    while let Some(left) = time.checked_duration_since(Instant::now()) {
-        thread::park_timeout(left);
-    }
 }

@@ -3,10 +3,9 @@
 
 use super::tally::Tally;
 use crate::sites::REGIONS;
-use crate::threads::pause_until;
 use anyhow::Result;
-use meridian_harness::NodeProcess;
 use meridian_harness::resp::{Connection, Frame};
+use meridian_harness::{NodeProcess, pause_until};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::thread::Scope;

@@ -3,7 +3,7 @@
 use crate::companion::{Look, Moment};
 use crate::sites::{self, REGIONS};
 use anyhow::{Context as _, Result, ensure};
-use meridian_harness::{Cluster, NodeProcess};
+use meridian_harness::{Cluster, NodeProcess, members};
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
@@ -105,8 +105,7 @@ impl Maintenance {
         let node = &self.cluster.nodes[at];
         self.cluster.nodes[NODES].command(&format!("members/{}/remove", node.name()))?;
         node.wait_status(|status| {
-            let mut members = status["members"].as_array().into_iter().flatten();
-            members.any(|it| {
+            members(status).any(|it| {
                 it["name"] == node.name() && it["state"] == "removed" && it["status"]["unconfirmed"] == 0
             })
         })?;

@@ -2,11 +2,11 @@
 //! clients meanwhile.
 
 use super::requests::{has_key, is_ready};
-use crate::threads::{pause_until, poll, result_of};
+use crate::threads::{poll, result_of};
 use anyhow::{Result, ensure};
 use meridian_harness::http::Client;
 use meridian_harness::links::Bottleneck;
-use meridian_harness::{Cluster, NodeProcess, Scratch, binary};
+use meridian_harness::{Cluster, NodeProcess, Scratch, binary, members, pause_until};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value as Json;
@@ -284,6 +284,6 @@ fn check(node: &NodeProcess, keys: usize) -> Result<()> {
 
 /// True if a node's status says that it holds so many shards, and that none moves.
 fn holds(status: &Json, shards: u64) -> bool {
-    let mut members = status["members"].as_array().into_iter().flatten();
-    status["moving"] == 0 && members.any(|member| member["state"] == "self" && member["shards"] == shards)
+    status["moving"] == 0
+        && members(status).any(|member| member["state"] == "self" && member["shards"] == shards)
 }

@@ -2,10 +2,10 @@
 //! and the rate at which a new node fetches data.
 
 use super::requests::{has_key, is_ready, put};
-use crate::threads::{pause_until, poll, result_of};
+use crate::threads::{poll, result_of};
 use anyhow::{Result, ensure};
 use meridian_harness::links::Bottleneck;
-use meridian_harness::{Cluster, NodeProcess, Scratch};
+use meridian_harness::{Cluster, NodeProcess, Scratch, pause_until};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::sync::mpsc::{self, Receiver, Sender};

@@ -3,10 +3,10 @@
 
 use super::requests::{has_key, put};
 use crate::sites::{self, REGIONS};
-use crate::threads::{pause_until, poll, result_of};
+use crate::threads::{poll, result_of};
 use anyhow::{Result, ensure};
 use clap::Args;
-use meridian_harness::{Cluster, NodeProcess, PATIENCE};
+use meridian_harness::{Cluster, NodeProcess, PATIENCE, pause_until};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;

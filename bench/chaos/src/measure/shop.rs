@@ -6,11 +6,11 @@ mod audit;
 
 use crate::results::duration;
 use crate::sites::{self, Profile, REGIONS};
-use crate::threads::{pause_until, result_of};
+use crate::threads::result_of;
 use anyhow::{Result, ensure};
 use clap::Args;
 use clerks::{Clerk, Errand, Errands, STOCK, Served};
-use meridian_harness::Cluster;
+use meridian_harness::{Cluster, pause_until};
 use std::ops::Range;
 use std::path::Path;
 use std::thread;

@@ -9,11 +9,11 @@ mod periods;
 mod watcher;
 
 use crate::sites::{self, Profile};
-use crate::threads::{pause_until, result_of};
+use crate::threads::result_of;
 use anyhow::{Result, ensure};
 use clap::Args;
 use load::{LOADS, SoakClient};
-use meridian_harness::{Cluster, NodeProcess};
+use meridian_harness::{Cluster, NodeProcess, pause_until};
 use periods::{Gauge, PERIODS, Periods};
 use std::ops::Range;
 use std::path::Path;

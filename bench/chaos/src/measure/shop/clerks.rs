@@ -2,9 +2,8 @@
 
 use crate::measure::requests::NodeConnections;
 use crate::sites::REGIONS;
-use crate::threads::pause_until;
 use anyhow::{Result, ensure};
-use meridian_harness::{NodeProcess, PATIENCE};
+use meridian_harness::{NodeProcess, PATIENCE, pause_until};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;

@@ -1,9 +1,8 @@
 //! The clients of a soak. Whatever they add is overwritten, removed or expires within minutes.
 
 use crate::measure::requests::NodeConnections;
-use crate::threads::pause_until;
 use anyhow::{Context as _, Result, ensure};
-use meridian_harness::{Cluster, NodeProcess, eventually};
+use meridian_harness::{Cluster, NodeProcess, eventually, pause_until};
 use rand::distr::Alphanumeric;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

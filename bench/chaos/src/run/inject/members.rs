@@ -3,6 +3,7 @@
 use crate::run::state::Run;
 use crate::sites::{self, REGIONS, Spare};
 use anyhow::{Context as _, Result};
+use meridian_harness::members;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -90,6 +91,5 @@ fn shards_of(run: &Run, name: &str) -> Result<u64> {
 /// Returns what a node says about a member; `null` if it does not list it.
 fn member(run: &Run, node: usize, name: &str) -> Result<Json> {
     let view = run.cluster.nodes[node].status()?;
-    let mut members = view["members"].as_array().into_iter().flatten();
-    Ok(members.find(|member| member["name"] == name).cloned().unwrap_or_default())
+    Ok(members(&view).find(|member| member["name"] == name).cloned().unwrap_or_default())
 }
