@@ -87,6 +87,7 @@ fn narrow_links_bound_the_bytes_per_second_while_a_node_is_away() -> Result<()> 
         conditions::enlarge(&cluster.nodes[0], "t", Size::Values { count: 10, bytes: BYTES as usize / 10 })?;
         wait_until(|| keys(&cluster.nodes[1], "t").unwrap().len() == 10, || cluster.nodes[1].log());
         assert!(began.elapsed() >= Duration::from_millis(8_000 * BYTES / NARROW.bits_per_s));
+        assert!(!cluster.links().take_lateness().is_zero(), "the proxy measures its own delay");
         cluster.nodes[2].restart()
     })
 }
