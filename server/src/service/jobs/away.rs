@@ -128,7 +128,8 @@ impl Service {
             let lacks_rights = refusal.problem.code == Code::RightsUnreachable;
             self.metrics.rights_waits.increment((lacks_rights && deadline.is_none()).into());
             if Instant::now() >= *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIME) {
-                answered.extend(fail_units(job, &refusal, &self.metrics));
+                self.metrics.rights_unreachable.increment(lacks_rights.into());
+                answered.extend(fail_units(job, &refusal));
                 if job.units.is_empty() {
                     return Ok(Some(answered));
                 }

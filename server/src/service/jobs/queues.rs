@@ -31,7 +31,7 @@ impl Service {
         written: &mut WrittenShards,
     ) -> Result<Vec<Reply>, ServiceError> {
         let (shard, began) = (self.shards.shard_of_queue(&Bucket::of_database(database)), Instant::now());
-        let (mut attempt, mut has_lacked_rights) = (0, false);
+        let mut attempt = 0;
         // The replies from the first unit on that has failed.
         let mut answered: Vec<Reply> = Vec::new();
         loop {
@@ -59,16 +59,10 @@ impl Service {
                 Err(error) if began.elapsed() >= SEARCH_TIME => {
                     let is_of_home = error.problem.code == Code::NotReady;
                     let refusal = if is_of_home { ServiceError::from(Refusal::NoHome) } else { error };
-                    answered.extend(fail_units(job, &refusal, &self.metrics));
+                    answered.extend(fail_units(job, &refusal));
                 }
-                Err(error) => {
-                    // Only the home lacks rights, so no other way to it is needed then.
-                    if error.problem.code != Code::RightsUnreachable {
-                        attempt += 1;
-                    } else if !has_lacked_rights {
-                        has_lacked_rights = true;
-                        self.metrics.rights_waits.increment(1);
-                    }
+                Err(_) => {
+                    attempt += 1;
                     sleep(RETRY_INTERVAL).await;
                 }
             }

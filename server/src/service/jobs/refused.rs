@@ -1,7 +1,6 @@
 //! A job that is still refused when its time is up. A refusal that concerns one unit fails no
 //! other, and the later units do not wait again.
 
-use crate::metrics::Metrics;
 use crate::service::error::ServiceError;
 use meridian_api::error::Code;
 use meridian_redis::job::Job;
@@ -11,11 +10,10 @@ use meridian_redis::reply::Reply;
 const AFTER_FAILURE_BYTES_MAX: usize = 4 << 20;
 
 /// Removes the units that a refusal concerns from a job. Returns a `TRYAGAIN` for each.
-pub(super) fn fail_units(job: &mut Job, refusal: &ServiceError, metrics: &Metrics) -> Vec<Reply> {
-    let code = refusal.problem.code;
-    metrics.rights_unreachable.increment((code == Code::RightsUnreachable).into());
+pub(super) fn fail_units(job: &mut Job, refusal: &ServiceError) -> Vec<Reply> {
     // These refusals may be about the keys of the first unit. The others are about all.
-    let is_of_keys = matches!(code, Code::RightsUnreachable | Code::Quarantined | Code::Overloaded);
+    let is_of_keys =
+        matches!(refusal.problem.code, Code::RightsUnreachable | Code::Quarantined | Code::Overloaded);
     let failed = if is_of_keys { job.units.len().min(1) } else { job.units.len() };
     job.units.drain(..failed).map(|_| Reply::error(format!("TRYAGAIN {}", refusal.problem.detail))).collect()
 }
@@ -23,4 +21,24 @@ pub(super) fn fail_units(job: &mut Job, refusal: &ServiceError, metrics: &Metric
 /// True if the replies since a failed unit must be returned before further units run.
 pub(super) fn must_return(job: &Job, answered: &[Reply]) -> bool {
     job.units.is_empty() || answered.iter().map(Reply::footprint).sum::<usize>() > AFTER_FAILURE_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::types::Refusal;
+    use meridian_redis::command::Command;
+    use meridian_redis::job::Unit;
+    use meridian_redis::terms::Terms;
+
+    #[test]
+    fn a_purge_fails_one_command_and_a_missing_home_all() {
+        let command = Command::new(16, vec![b"del".into(), b"k".into()]).expect("a command");
+        let units = (0..3).map(|_| Unit::Command(command.clone())).collect();
+        let mut job = Job { units, terms: Terms::unlimited(0).into(), shards: None };
+        for (refusal, expected) in [(Refusal::Purging, (1, false)), (Refusal::NoHome, (2, true))] {
+            let failed = fail_units(&mut job, &ServiceError::from(refusal));
+            assert_eq!((failed.len(), must_return(&job, &failed)), expected);
+        }
+    }
 }
