@@ -386,7 +386,11 @@ fn lacks_session((_, failure): &(usize, Failure)) -> bool {
 fn is_lasting((_, failure): &(usize, Failure)) -> bool {
     matches!(
         failure.kind,
-        Kind::Tls | Kind::Refused { code: Some(Code::CursorTooOld | Code::PlacementUnknown), .. }
+        Kind::Tls
+            | Kind::Refused {
+                code: Some(Code::CursorTooOld | Code::PlacementUnknown | Code::NotInRegion),
+                ..
+            }
     )
 }
 

@@ -20,6 +20,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client as HttpClient;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use meridian_api::backup::BACKUP;
 use meridian_api::error::{Code, Outcome};
 use meridian_api::header;
 use serde::Deserialize;
@@ -310,6 +311,8 @@ fn refused(request: &Request, status: u16, headers: &HeaderMap, body: &[u8]) -> 
             401 | 403 | 429 => false,
             // All nodes share the space for strong keys.
             500..600 => code != Some(Code::StrongFull),
+            // The next node may lie in the placement. `region_quorum` must stay in its region.
+            _ if code == Some(Code::NotInRegion) => request.path.starts_with(BACKUP),
             // After a lost session the client begins a new one.
             _ => problem.retryable || code == Some(Code::SessionLost),
         },

@@ -2,7 +2,7 @@
 
 use crate::node::{NOT_READY, NUMBER, Node, Reaction, WRONG_TYPE};
 use crate::{assert_failed, connect, count, impatient, increment, put, short};
-use meridian_client::{Builder, Code, Context, End, Kind, Outcome};
+use meridian_client::{Builder, Client, Code, Context, End, Kind, Method, Outcome, Request};
 use std::time::{Duration, Instant};
 
 #[tokio::test]
@@ -178,5 +178,20 @@ async fn a_batch_with_an_unknown_outcome_is_sent_again_with_its_key() {
         assert_eq!(results.get(&sum).map_err(|error| error.outcome()), expected);
         assert_eq!(node.requests().len(), requests);
         assert!(!sends_keys || node.keys()[0] == node.keys()[1], "{:?}", node.keys());
+    }
+}
+
+#[tokio::test]
+async fn only_a_backup_goes_on_to_a_node_in_another_region() {
+    let refusal = r#"{"code":"not_in_region","detail":"use de","outcome":"not_applied","retryable":false}"#;
+    let outside = Node::start(&[Reaction::Answer(409, refusal)]).await;
+    let inside = Node::start(&[NUMBER]).await;
+    let both = connect(Client::builder(), &[&outside, &inside]);
+    assert_failed(&put(&both).await.expect_err("the first node refuses"), Outcome::NotApplied, 1);
+    let alone = connect(Client::builder(), &[&outside]);
+    for path in ["/v1/backup?placement=eu", "/v1/backup/shard-38337"] {
+        both.send(Request::new(Method::GET, path)).await.expect("the second node answers");
+        let error = alone.send(Request::new(Method::GET, path)).await.expect_err("no node is inside");
+        assert_failed(&error, Outcome::NotApplied, 1);
     }
 }
