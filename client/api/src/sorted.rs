@@ -26,7 +26,7 @@ pub struct ScoredMember {
 }
 
 /// A page of a sorted set.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SortedPage {
     /// The members, in the order that was asked for.

@@ -1,11 +1,10 @@
 //! Sorted sets.
 
 use super::handle::handle;
+use super::span::Span;
 use crate::call::{Call, Change, Changed, json};
-use crate::request::Method;
 use meridian_api::sorted::{MemberRank, Score, ScoredMember, SortedPage};
 use serde_json::json;
-use std::collections::BTreeMap;
 
 handle! {
     /// A set whose members have scores. Increments add up, and of concurrent scores the later wins.
@@ -27,7 +26,7 @@ pub enum Keep {
 
 /// The members that a page has, and their order.
 #[derive(Clone, Debug)]
-pub struct Ranks(BTreeMap<&'static str, String>);
+pub struct Ranks(Span);
 
 impl Sorted {
     /// Gives a member a score. Returns it.
@@ -71,55 +70,48 @@ impl Sorted {
 
     /// Reads a page. It is empty if the key does not exist.
     pub fn page(&self, ranks: &Ranks) -> Call<SortedPage> {
-        let parameters: Vec<_> = ranks.0.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        let request = self.0.request(Method::GET, self.0.path(&parameters));
-        Call::json(&self.0.dispatcher, request).if_missing(|| SortedPage::new(Vec::new(), None, 0, None))
+        ranks.0.read(&self.0)
     }
 }
 
 impl Ranks {
     /// Begins at the lowest score.
     pub fn ascending() -> Ranks {
-        Ranks(BTreeMap::new()).with("order", &"asc")
+        Ranks(Span::ascending())
     }
 
     /// Begins at the highest score.
     pub fn descending() -> Ranks {
-        Ranks::ascending().with("order", &"desc")
+        Ranks(Span::descending())
     }
 
     /// Goes through all members by name. It has no ranks, and takes no bounds and no offset.
     pub fn by_member() -> Ranks {
-        Ranks::ascending().with("order", &"member")
+        Ranks(Span::ascending().with("order", &"member"))
     }
 
     /// Leaves out lower scores.
     pub fn min(self, score: f64) -> Ranks {
-        self.with("min", &score)
+        Ranks(self.0.with("min", &score))
     }
 
     /// Leaves out higher scores.
     pub fn max(self, score: f64) -> Ranks {
-        self.with("max", &score)
+        Ranks(self.0.with("max", &score))
     }
 
     /// Skips members. The cost does not depend on their number.
     pub fn offset(self, members: u64) -> Ranks {
-        self.with("offset", &members)
+        Ranks(self.0.offset(members))
     }
 
     /// Sets the maximum number of members, from 1 to 1,000. The default is 100.
     pub fn limit(self, members: usize) -> Ranks {
-        self.with("limit", &members)
+        Ranks(self.0.limit(members))
     }
 
     /// Goes on after the page whose `next` this is.
     pub fn after(self, cursor: &str) -> Ranks {
-        self.with("cursor", &cursor)
-    }
-
-    fn with(mut self, name: &'static str, value: &impl ToString) -> Ranks {
-        self.0.insert(name, value.to_string());
-        self
+        Ranks(self.0.with("cursor", &cursor))
     }
 }
