@@ -59,7 +59,14 @@ pub fn bytes_of(content_type: &str, json: &RawValue) -> Option<Vec<u8>> {
     }
 }
 
-fn is_json(content_type: &str) -> bool {
+/// True if [`bytes_of`] returns the value again after it was embedded. Only JSON that is invalid or
+/// too deep is lost.
+pub fn is_embeddable(content_type: &str, bytes: &[u8]) -> bool {
+    !is_json(content_type) || matches!(Embedded::of(Some(content_type), bytes), Embedded::Json(_))
+}
+
+/// True for a content type of JSON.
+pub fn is_json(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     essence == "application/json" || essence.ends_with("+json")
 }

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::value::Value;
 use meridian_api::elements::{ListItem, ListPage, Removed, Stored};
 use meridian_api::ttl;
-use meridian_api::value::Embedded;
+use meridian_api::value::is_embeddable;
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -90,8 +90,7 @@ impl List {
     }
 
     fn store(&self, mut fields: serde_json::Value, value: &Value) -> Call<Stored> {
-        let is_json = |bytes| matches!(Embedded::of(Some(&value.content_type), bytes), Embedded::Json(_));
-        if is_json(b"0") && !is_json(&value.bytes) {
+        if !is_embeddable(&value.content_type, &value.bytes) {
             let error =
                 Error::invalid("store an item", "the value is not JSON, though its content type says so");
             return Call::new(&self.0.dispatcher, Err(error), json);

@@ -2,9 +2,9 @@
 
 use crate::cli::CliError;
 use crate::cli::args::{flag, one};
-use crate::line::is_json;
 use clap::ArgMatches;
 use meridian_api::elements::{ListItem, NamedValues};
+use meridian_api::value::is_embeddable;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
@@ -42,8 +42,9 @@ pub(super) fn body(name: &str, matches: &ArgMatches, pushed: Option<Vec<u8>>) ->
         };
         let named = one(matches, "content-type").unwrap_or_else(|| usual.to_owned());
         let item = ListItem::new(String::new(), &named, &bytes);
-        if is_json(&named) && serde_json::from_slice::<&RawValue>(&bytes).is_err() {
-            return Err(CliError::Usage("invalid value: not JSON, though --content-type says so".into()));
+        if !is_embeddable(&named, &bytes) {
+            let cause = "invalid value: not JSON, though --content-type says so, or nested too deeply";
+            return Err(CliError::Usage(cause.into()));
         }
         (Some(item.value), item.content_type)
     } else {

@@ -155,3 +155,12 @@ fn a_closed_pipe_is_not_an_error_but_a_full_disk_is() {
         node.received();
     }
 }
+
+#[test]
+fn an_item_that_would_become_a_string_is_not_pushed_as_json() {
+    for value in ["{".to_owned(), "[".repeat(129) + &"]".repeat(129)] {
+        let words = ["push", "b/k", &value, "--content-type=application/json"];
+        let error = run_at(&unreachable_endpoint(), &words).unwrap_err();
+        assert!(error.exit_code() == 2 && error.to_string().contains("not JSON"), "{error}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::elements::restored;
 use crate::http::{field, member};
-use crate::line::{ExportLine, is_json, raw};
+use crate::line::{ExportLine, raw};
 use crate::saved_stream;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -10,7 +10,7 @@ use meridian_api::elements::{ListItem, StreamEntry, StreamPage};
 use meridian_api::kv::{key_path, with_parameter};
 use meridian_api::name::from_text;
 use meridian_api::sorted::ScoredMember;
-use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth};
+use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth, is_json};
 use meridian_client::Code;
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
 use meridian_core::json::Json;
