@@ -17,7 +17,9 @@ pub(super) struct KeyWrite {
 
 impl KeyWrite {
     pub(super) fn delete(key: &[u8]) -> KeyWrite {
-        KeyWrite::of(key, None, &[&[b"DEL", key]])
+        let mut write = KeyWrite::new(key, None);
+        write.push(&[b"DEL", key]);
+        write
     }
 
     /// Adds items to the `written` ones before them. The first ones replace the key.
@@ -28,54 +30,56 @@ impl KeyWrite {
         written: usize,
         expires_at_ms: Option<i64>,
     ) -> KeyWrite {
-        let name: &[u8] = match shape {
-            Shape::String => b"SET",
-            Shape::Document => b"JSON.SET",
-            Shape::Hash => b"HSET",
-            Shape::Set => b"SADD",
-            Shape::Sorted => b"ZADD",
-            Shape::List | Shape::Stream => b"RPUSH",
-        };
-        let mut add = vec![name, key];
-        add.extend((shape == Shape::Document).then_some(&b"$"[..]));
-        add.extend(items.iter().map(Vec::as_slice));
-        if shape == Shape::Sorted {
-            add[2..].chunks_mut(2).for_each(<[_]>::reverse);
-        }
-        let time = expires_at_ms.map(|time| time.to_string().into_bytes());
-        let is_sketch = shape == Shape::String && Sketch::from_string_form(&items[0]).is_some();
-        if shape == Shape::String && !is_sketch {
-            if let Some(time) = &time {
-                add.extend_from_slice(&[b"PXAT", time]);
+        let mut write = KeyWrite::new(key, Some(shape));
+        let time = expires_at_ms.map(|time| time.to_string());
+        if shape == Shape::String && Sketch::from_string_form(&items[0]).is_none() {
+            match &time {
+                Some(time) => write.push(&[b"SET", key, &items[0], b"PXAT", time.as_bytes()]),
+                None => write.push(&[b"SET", key, &items[0]]),
             }
-            return KeyWrite::of(key, Some(shape), &[&add]);
+            return write;
         }
-        let delete = [b"DEL", key];
-        // HTTP clients can use a HyperLogLog only after this.
-        let convert = [b"PFMERGE", key];
-        let expire = [b"PEXPIREAT", key, time.as_deref().unwrap_or_default()];
-        // An earlier attempt may have pushed these items.
-        let last = written.saturating_sub(1).to_string();
-        let undo = [b"LTRIM", key, b"0", last.as_bytes()];
-        let entries: Vec<_> =
-            items.iter().filter(|_| shape == Shape::Stream).map(|it| streams::command(it, key)).collect();
-        let appends: Vec<Vec<_>> =
-            entries.iter().map(|words| words.iter().map(Vec::as_slice).collect()).collect();
-        let mut commands: Vec<&[&[u8]]> = vec![&[b"MULTI"]];
-        commands.extend((written == 0).then_some(&delete[..]));
-        commands.extend((written > 0 && shape == Shape::List).then_some(&undo[..]));
-        commands.extend((!items.is_empty() && shape != Shape::Stream).then_some(&add[..]));
-        commands.extend(appends.iter().map(Vec::as_slice));
-        commands.extend(is_sketch.then_some(&convert[..]));
-        commands.extend(time.is_some().then_some(&expire[..]));
-        commands.push(&[b"EXEC"]);
-        KeyWrite::of(key, Some(shape), &commands)
+        write.push(&[b"MULTI"]);
+        if written == 0 {
+            write.push(&[b"DEL", key]);
+        } else if shape == Shape::List {
+            // An earlier attempt may have pushed these items.
+            write.push(&[b"LTRIM", key, b"0", (written - 1).to_string().as_bytes()]);
+        }
+        match shape {
+            _ if items.is_empty() => {}
+            Shape::String => {
+                write.push_with(&[b"SET", key], items);
+                // HTTP clients can use a HyperLogLog only after this.
+                write.push(&[b"PFMERGE", key]);
+            }
+            Shape::Document => write.push_with(&[b"JSON.SET", key, b"$"], items),
+            Shape::Hash => write.push_with(&[b"HSET", key], items),
+            Shape::Set => write.push_with(&[b"SADD", key], items),
+            Shape::Sorted => write.push_with(&[b"ZADD", key], items.chunks(2).flat_map(|it| it.iter().rev())),
+            Shape::List => write.push_with(&[b"RPUSH", key], items),
+            Shape::Stream => {
+                items.iter().for_each(|it| write.push_with(&[], streams::command(it, key).iter()))
+            }
+        }
+        if let Some(time) = &time {
+            write.push(&[b"PEXPIREAT", key, time.as_bytes()]);
+        }
+        write.push(&[b"EXEC"]);
+        write
     }
 
-    fn of(key: &[u8], shape: Option<Shape>, list: &[&[&[u8]]]) -> KeyWrite {
-        let mut commands = Vec::new();
-        list.iter().for_each(|words| encode(words, &mut commands));
-        KeyWrite { key: key.to_vec(), shape, commands, command_count: list.len() }
+    fn new(key: &[u8], shape: Option<Shape>) -> KeyWrite {
+        KeyWrite { key: key.to_vec(), shape, commands: Vec::new(), command_count: 0 }
+    }
+
+    fn push_with<'a>(&mut self, words: &[&'a [u8]], items: impl IntoIterator<Item = &'a Vec<u8>>) {
+        self.push(&Vec::from_iter(words.iter().copied().chain(items.into_iter().map(Vec::as_slice))));
+    }
+
+    fn push(&mut self, words: &[&[u8]]) {
+        encode(words, &mut self.commands);
+        self.command_count += 1;
     }
 }
 
