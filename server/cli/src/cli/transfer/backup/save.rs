@@ -29,7 +29,7 @@ const PARTS_AT_ONCE: usize = 4;
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Number of files that are deleted at the same time.
-const DELETES_AT_ONCE: usize = 16;
+pub(super) const DELETES_AT_ONCE: usize = 16;
 
 const TAKEN: &str = "another backup has begun in this folder";
 

@@ -6,7 +6,7 @@
 use super::list::{self, ListedFolder};
 use super::manifest::{CHECKSUMS, MANIFEST, Manifest};
 use super::place::{BackupPlace, reason};
-use super::save;
+use super::save::{self, DELETES_AT_ONCE};
 use super::verify::VerifiedBackup;
 use crate::cli::args::one;
 use crate::cli::terminal::escape_line;
@@ -35,8 +35,6 @@ const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 /// A backup is kept if it has this many times the bytes of the new one: data may have been lost.
 const SHRINKAGE_MAX: u64 = 10;
-/// Number of files that are deleted at the same time.
-const DELETES_AT_ONCE: usize = 16;
 
 /// Returns the options of a series.
 pub(super) fn arguments() -> [Arg; 2] {
