@@ -71,6 +71,10 @@ fn a_backup_in_s3_is_verified_and_restored() {
     let backup = ["backup", "--to", place, &endpoint];
     assert!(s3.cli("wrong", &backup).fails().unwrap().contains("SignatureDoesNotMatch"));
     assert!(s3.cli("dummy-secret\n", &backup).fails().unwrap().contains("a line end"));
+    // If the check fails, the request for the machine's credentials must stay on loopback.
+    let local = ["AWS_ENDPOINT_URL", "AWS_METADATA_ENDPOINT"].map(|name| (name, &s3.endpoint));
+    let keyless = Program::meridian().args(backup).env_clear().envs(local);
+    assert!(keyless.fails().unwrap().contains("or give --instance-credentials"));
     let cli = |words: &[&str]| s3.cli("dummy-secret", words);
     for words in [&["backup", "verify", "s3://other/x"][..], &["backup", "--to=s3://other/x", &endpoint]] {
         assert!(cli(words).fails().unwrap().contains("S3 answers NoSuchBucket"), "{words:?}");

@@ -216,3 +216,16 @@ impl Ports {
             && UdpSocket::bind((Ipv4Addr::LOCALHOST, self.peer)).is_ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redis_port_that_is_in_use_is_left_out() {
+        let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let mut ports = ports_from(other.local_addr().unwrap().port() - REDIS_PORT_OFFSET, 1);
+        ports[0].add_redis();
+        assert_eq!(ports[0].redis, None);
+    }
+}

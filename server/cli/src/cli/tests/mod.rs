@@ -6,6 +6,7 @@ mod keys;
 mod list;
 mod manual;
 mod token_file;
+mod transfer;
 mod usage;
 
 use super::*;
