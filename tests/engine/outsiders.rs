@@ -3,7 +3,9 @@
 use crate::bounded::{succeeds, tries};
 use crate::queue_homes::{pass, pass_losing};
 use meridian_core::cell::Type;
-use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig, Copies, LeaderEntry};
+use meridian_core::coordinator::{
+    ClusterCommand, CoordinatorConfig, CoordinatorMessage, Copies, Holders, LeaderEntry,
+};
 use meridian_core::id::RequestId;
 use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Level, Node, Output, Wait};
@@ -134,4 +136,22 @@ fn a_removed_node_keeps_its_increments_if_it_is_added_before_it_is_back() {
     lab.write(0, "hits", Write::Delete);
     pass(lab, 20_000, &[]);
     assert_eq!(lab.content(0), [], "no purge waits for a node that is back");
+}
+
+/// A recovery with an old map may list a former holder, without a move.
+#[test]
+fn only_a_filled_copy_answers_the_requests_under_way_when_its_shard_moves_on() {
+    let lab = &mut cluster(3);
+    place(lab, 0, Copies::anywhere(3));
+    let mut map = lab.members[2].node.map().expect("a map").clone();
+    let voter_id = map.members[&node_id(0)].voter_id;
+    let serves = [0, 2, 0].map(|holder| {
+        map.epoch += 1;
+        let holders = Holders { nodes: [node_id(holder)].into(), half: 1, since: map.epoch, next: None };
+        map.placement.as_mut().expect("a plan").shards = vec![holders];
+        let told = Box::new(CoordinatorMessage::Map { voter_id, map: Box::new(map.clone()) });
+        lab.step(2, Input::Message { from: node_id(0), message: Message::Coordinator(told) });
+        lab.members[2].node.serves(SHARD)
+    });
+    assert_eq!(serves, [true, false, false]);
 }

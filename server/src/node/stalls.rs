@@ -3,7 +3,7 @@
 //! A sync can hang. So can a write: RocksDB blocks it while its memtables are full.
 
 use super::clock;
-use meridian_core::health::DISK_WAIT_MS_MAX;
+use meridian_core::health::{DISK_WAIT_MS_MAX, SLOW_MEMORY_MS};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -13,9 +13,6 @@ const SLOW_SYNC_MS: u64 = 150;
 /// counts as slow.
 const SLOW_SYNCS_MIN: u64 = 4;
 const SLOW_SPAN_MS: u64 = 2_000;
-/// Time without a sync after which the disk no longer counts as slow, in milliseconds. For as long
-/// a node remembers that it was slow.
-const SLOW_MEMORY_MS: u64 = 60_000;
 
 /// The waits for the disk that are under way.
 #[derive(Debug, Default)]

@@ -109,3 +109,34 @@ fn a_voter_with_a_full_disk_helps_to_admit_a_replaced_one() {
     assert!(nodes.read("b").is_some());
     assert_eq!(nodes.copy(0).revision(), nodes.copy(2).revision());
 }
+
+#[test]
+fn a_voter_with_a_full_disk_grants_leases_while_another_one_is_away() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    nodes.give(1, Input::Room(Room::Low));
+    nodes.pass(3_000);
+    nodes.ask(put("a", 1, None)).unwrap();
+    nodes.silent = Some(0);
+    for peer in 1..3 {
+        nodes.give(peer, Input::PeerDown(NodeId(0)));
+        nodes.give(0, Input::PeerDown(NodeId(peer as u128)));
+    }
+    nodes.pass(10_000);
+    nodes.grant();
+    assert!(nodes.read("a").is_some());
+    assert_eq!(nodes.ask(put("b", 1, None)), Err(StrongError::DiskFull));
+}
+
+#[test]
+fn a_slow_leader_stays_until_most_disks_are_faster() {
+    let mut nodes = Nodes::start(3, StrongLimits::default());
+    let slow = nodes.leader();
+    for others_ms in [400, 0] {
+        (0..3).filter(|at| *at != slow).for_each(|at| nodes.give(at, Input::SlowSyncs(others_ms)));
+        nodes.pass(2_000);
+        nodes.give(slow, Input::SlowSyncs(400));
+        nodes.pass(5_000);
+        assert_eq!(nodes.leader() == slow, others_ms > 0);
+        nodes.ask(put("a", 1, None)).unwrap();
+    }
+}
