@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::kv::{from_key64, key64};
-use meridian_api::value::Embedded;
+use meridian_api::value::{Embedded, is_json};
 use meridian_core::cell::VALUE_BYTES_MAX;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -130,11 +130,6 @@ impl ExportLine {
 /// Returns a value as JSON.
 pub fn raw(value: &(impl Serialize + ?Sized)) -> Box<RawValue> {
     to_raw_value(value).expect("plain data can be written")
-}
-
-/// True if a content type is one of JSON.
-pub fn is_json(content_type: &str) -> bool {
-    matches!(Embedded::of(Some(content_type), b"0"), Embedded::Json(_))
 }
 
 /// Deserializes a field that may be missing. The JSON `null` is a value.
