@@ -344,6 +344,11 @@ fn the_help_shows_every_option_with_its_default() {
 }
 
 #[test]
+fn the_redis_port_needs_protection_beyond_loopback() {
+    assert!(error(&["--redis=10.0.0.1:6379"], &[]).contains("--require-token"));
+}
+
+#[test]
 fn https_needs_both_files_and_protection_beyond_loopback() {
     let beyond = "--https=10.0.0.1:7443";
     assert!(error(&[beyond], &[]).contains("unless --require-token is set"));
