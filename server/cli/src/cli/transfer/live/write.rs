@@ -59,7 +59,7 @@ impl KeyWrite {
             Shape::Sorted => write.push_with(&[b"ZADD", key], items.chunks(2).flat_map(|it| it.iter().rev())),
             Shape::List => write.push_with(&[b"RPUSH", key], items),
             Shape::Stream => {
-                items.iter().for_each(|it| write.push_with(&[], streams::command(it, key).iter()))
+                items.iter().for_each(|it| write.push_with(&[], streams::command(it, key).iter()));
             }
         }
         if let Some(time) = &time {
