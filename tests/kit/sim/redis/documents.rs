@@ -94,8 +94,7 @@ impl Simulation {
             edit.adds.into_iter().for_each(|place| left[place] |= 1 << id);
         }
         // A node outside the cluster that returns late loses its increments of deleted numbers.
-        self.redis.has_removed |=
-            !self.machines[at].map().removed.is_empty() || self.outsiders.has_given_up();
+        self.redis.has_given_up |= self.outsiders.has_given_up();
         for (place, (name, _)) in PLACES.iter().enumerate() {
             let value = document.child("in").and_then(|inner| inner.child(name)).unwrap_or(json("0"));
             let members = value.members().map(|members| members.into_values().collect());
@@ -104,7 +103,7 @@ impl Simulation {
                 .map(|count| (0..count).filter_map(|at| value.child(&at.to_string())).collect());
             let parts = members.or(items).unwrap_or(vec![value]);
             let shown: u64 = parts.iter().map(|part| part.as_str().parse::<u64>().unwrap_or(0)).sum();
-            let may_lack = place == LAST && shown > 0 || place == SUM && self.redis.has_removed;
+            let may_lack = place == LAST && shown > 0 || place == SUM && self.redis.has_given_up;
             if shown & !left[place] != 0 || shown != left[place] && !may_lack {
                 return Err(format!(
                     "n{} shows {document:?} as d{number}, where `{name}` must add up to {}",

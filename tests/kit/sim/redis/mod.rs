@@ -48,8 +48,8 @@ pub(super) struct RedisClients {
     round_written_ms: u64,
     /// The edits of each document. Clients write the last one.
     documents: Vec<Vec<documents::DocumentEdit>>,
-    /// True once a reader of documents has known of a removed node.
-    has_removed: bool,
+    /// True once the grace of a node outside the cluster has ended.
+    has_given_up: bool,
 }
 
 impl Simulation {
@@ -57,7 +57,7 @@ impl Simulation {
     /// concurrent.
     pub(super) fn use_redis(&mut self, at: usize, has_tick: bool) -> Result<(), String> {
         self.follow_listener(at);
-        if self.options.redis && has_tick {
+        if has_tick {
             self.follow_removals(at);
         }
         let Machine { node, .. } = &self.machines[at];
@@ -136,6 +136,7 @@ impl Simulation {
         if map.removed.is_empty() || now.0 < map.removed_ms + self.plan.config.expiry_grace_ms {
             return;
         }
+        self.redis.has_given_up = true;
         for key in 0..self.redis.keys.len() {
             let Some(replica) = machine.node.replica(self.shard_of_redis_key(key)) else { continue };
             for removed in map.removed.keys() {
