@@ -1,9 +1,15 @@
-//! Links the check of the processor, `processor.c`, into the binaries for Linux on x86-64.
+//! Finds the commit for `--version`, and links the check of the processor, `processor.c`, into the
+//! binaries for Linux on x86-64.
 
 use std::env;
 use std::error::Error;
+use std::path::Path;
+use std::process::Command;
 
 fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
+    let given = env::var("SOURCE_COMMIT").ok().filter(|commit| !commit.is_empty());
+    println!("cargo::rustc-env=COMMIT={}", given.or_else(checked_out).as_deref().unwrap_or("unknown commit"));
     println!("cargo::rerun-if-changed=processor.c");
     if env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64" && env::var("CARGO_CFG_TARGET_OS")? == "linux" {
         // Nothing refers to the check, so the linker would not take it from an archive.
@@ -12,4 +18,23 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
     }
     Ok(())
+}
+
+/// Returns the commit that is checked out, and asks to be run again when it changes.
+fn checked_out() -> Option<String> {
+    for name in ["HEAD", "logs/HEAD"] {
+        let path = rev_parse(&["--git-path", name])?;
+        // Cargo would take a missing file as changed in every build.
+        if Path::new(&path).exists() {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    rev_parse(&["--short=8", "HEAD"])
+}
+
+/// Asks git about this repository, and never one around it. Returns `None` for an unpacked archive.
+fn rev_parse(arguments: &[&str]) -> Option<String> {
+    let output =
+        Command::new("git").args(["--git-dir=../../.git", "rev-parse"]).args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().into())
 }

@@ -24,7 +24,9 @@ fn main() -> ExitCode {
     if words.next().is_some_and(|word| word == gate::ARGUMENT) {
         return gate::run(words).map_or_else(|error| fail(FAILED, error), |()| ExitCode::from(FAILED));
     }
-    let matches = cli::command().get_matches_from(cli::arrange(env::args_os().collect()));
+    // Only this crate knows the commit, so that a new one compiles no library again.
+    let command = cli::command().version(cli::version_of(env!("COMMIT")));
+    let matches = command.get_matches_from(cli::arrange(env::args_os().collect()));
     let (name, matches) = matches.subcommand().expect("clap requires one");
     match name {
         "start" => start(matches),

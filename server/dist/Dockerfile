@@ -4,6 +4,8 @@ FROM rust:1.95-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends libclang-dev
 WORKDIR /source
 COPY . .
+# The commit that `meridian --version` names.
+ARG SOURCE_COMMIT
 RUN cargo build --release --locked --package meridian --bin meridian \
     && strip target/release/meridian \
     && server/dist/notices >THIRD-PARTY-NOTICES

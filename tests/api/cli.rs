@@ -291,9 +291,13 @@ fn timed_a_command_ends_after_its_timeout() {
 // -- without a node -------------------------------------------------------------------------------
 
 #[test]
-fn the_release_has_no_planted_bugs() {
+fn the_release_names_its_commit_and_has_no_planted_bugs() {
     let version = Program::meridian().args(["--version"]).output().unwrap().stdout;
-    assert_eq!(version, format!("meridian {}\n", env!("CARGO_PKG_VERSION")));
+    let commit = version.strip_prefix(concat!("meridian ", env!("CARGO_PKG_VERSION"), " ("));
+    let commit = commit.and_then(|rest| rest.strip_suffix(")\n")).expect(&version);
+    if std::path::Path::new("../.git").exists() {
+        Program::new("git").args(["merge-base", "--is-ancestor", commit, "HEAD"]).run().expect(&version);
+    }
 }
 
 #[test]

@@ -48,16 +48,17 @@ use crate::{config, dev};
 use clap::{ArgMatches, Command};
 use meridian_core::planted::PLANTED_BUGS;
 
+/// Returns the text of `--version` for a build of this commit.
+pub fn version_of(commit: &str) -> String {
+    let warning = if PLANTED_BUGS { "\nplanted bugs: yes (a test build)" } else { "" };
+    format!("{} ({commit}){warning}", env!("CARGO_PKG_VERSION"))
+}
+
 /// Returns the command-line definition of `meridian`.
 pub fn command() -> Command {
-    let version = if PLANTED_BUGS {
-        concat!(env!("CARGO_PKG_VERSION"), "\nplanted bugs: yes (a test build)")
-    } else {
-        env!("CARGO_PKG_VERSION")
-    };
     Command::new("meridian")
         .about("A replicated key-value store in which every node accepts writes")
-        .version(version)
+        .version(env!("CARGO_PKG_VERSION"))
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands([dev::demo::command(), dev::command()])
