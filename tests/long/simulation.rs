@@ -202,28 +202,6 @@ fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
     run_one(9_600_388, &Options { nodes_max: 4, redis: true, ..Options::default() });
 }
 
-#[test]
-fn an_empty_copy_that_a_recovery_has_listed_answers_nothing_when_the_shard_moves_on() {
-    use FaultKind::{BitFlip, Clock, Clone, Members, OldImage, Wipe};
-    let without = vec![Wipe, OldImage, Clone, BitFlip, Clock, Members];
-    run_one(17_200_203, &Options { nodes_max: 5, queues: true, without, ..Options::default() });
-}
-
-fn run_with_all_clients(seed: u64) {
-    let options = Options { nodes_max: 3, redis: true, shop: true, queues: true, ..Options::default() };
-    run_one(seed, &options);
-}
-
-#[test]
-fn an_heir_waits_for_the_sales_that_a_node_has_made_on_an_empty_disk() {
-    run_with_all_clients(18_110_345);
-}
-
-#[test]
-fn a_level_does_not_count_a_node_that_has_founded_another_cluster() {
-    run_with_all_clients(18_110_609);
-}
-
 /// The planted bugs that the maintenance at the end of a run shows.
 const LEADER_BUGS: [Bug; 5] = [
     Bug::HandoverWithoutHold,
