@@ -84,10 +84,10 @@ fn increments_add_up_also_below_an_object_that_their_requests_create_or_replace(
 fn the_increments_of_one_node_have_a_limit_until_the_number_is_set_again() {
     let lab = &mut counted(1, config());
     let increment = "JSON.NUMINCRBY d $ 9e18";
-    assert_eq!(say(lab, 0, &format!("JSON.SET d $ -9e18; {increment}")), "[0]");
+    assert_eq!(say(lab, 0, &format!("JSON.SET d $ -9e18; {increment}; JSON.GET d")), "0");
     assert!(say(lab, 0, increment).contains("overflow"));
     assert_eq!(say(lab, 0, "JSON.GET d"), "0");
-    assert_eq!(say(lab, 0, &format!("JSON.SET d $ 0; {increment}")), "[9000000000000000000]");
+    assert_eq!(say(lab, 0, &format!("JSON.SET d $ 0; {increment}; JSON.GET d")), "9000000000000000000");
 }
 
 #[test]
