@@ -85,6 +85,8 @@ fn rare_commands_and_the_numbers_of_scripts_get_the_replies_of_redis_7_2() {
         r#"EVAL return{double=19.99} 0 -> "19.99"; EVAL return(redis.call('incrby','n',1e17)) 0 -> 100000000000000000;
         EVAL return(redis.call('wait',1,0)) 0 -> 0; EVAL return(redis.call('wait',1,-1)) 0 -> -ERR timeout is negative…;
         MULTI; WAIT 1 0; UNSUBSCRIBE; PING; EXEC -> [0, ["unsubscribe", nil, 0], PONG];
+        SET b a; WATCH b; BITFIELD b SET u8 0 97; MULTI; PING; EXEC -> [PONG];
+        WATCH b; BITFIELD b SET u8 0 1 SET u8 0 97; MULTI; PING; EXEC -> *nil;
         READONLY -> -ERR This instance has cluster support disabled; ROLE -> ["master", 0, []]; LATENCY LATEST -> [];
         MEMORY USAGE none -> nil; MEMORY USAGE n SAMPLES -1 -> -ERR syntax error;
         MEMORY USAGE -> -ERR wrong number of arguments for 'memory|usage' command;

@@ -39,12 +39,16 @@ pub(crate) fn bitfield(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
         return Err(Error::of("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     call.may_read(&keys[0])?;
-    let (old, lifetime) = strings::read_for_change(call, &keys[0])?;
-    let mut string = old.clone();
-    strings::extend(call, &mut string, end.unwrap_or(0).div_ceil(8))?;
-    let replies =
-        fields.iter().map(|field| field.run(&mut string).map_or(Reply::Null, Reply::Integer)).collect();
-    if string != old {
+    let (mut string, lifetime) = strings::read_for_change(call, &keys[0])?;
+    let length = end.unwrap_or(0).div_ceil(8);
+    // A change counts for WATCH even if a later one undoes it.
+    let mut has_changed = string.len() < length;
+    strings::extend(call, &mut string, length)?;
+    let replies = fields
+        .iter()
+        .map(|field| field.run(&mut string, &mut has_changed).map_or(Reply::Null, Reply::Integer))
+        .collect();
+    if has_changed {
         strings::write(call, &keys[0], &string, lifetime)?;
     }
     Ok(Reply::Array(replies))
@@ -96,7 +100,7 @@ impl BitField {
     }
 
     /// Returns the old number, or the new one after an addition. Returns `None` if that fails.
-    fn run(&self, string: &mut [u8]) -> Option<i64> {
+    fn run(&self, string: &mut [u8], has_changed: &mut bool) -> Option<i64> {
         let size = 1_i128 << self.width;
         let low = if self.is_signed { -size / 2 } else { 0 };
         let wrapped = |number: i128| (number - low).rem_euclid(size) + low;
@@ -114,6 +118,7 @@ impl BitField {
             Overflow::Saturate => wanted.clamp(low, low + size - 1),
             Overflow::Fail => Some(wanted).filter(|wanted| wrapped(*wanted) == *wanted)?,
         };
+        *has_changed |= new != old;
         places.rev().enumerate().for_each(|(shift, at)| bits::set(string, at, new >> shift & 1 == 1));
         Some(if let Some(FieldChange::Add(_)) = self.change { new } else { old } as i64)
     }
