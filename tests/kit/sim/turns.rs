@@ -295,6 +295,14 @@ impl Simulation {
         }
         let message = Message::from_bytes(bytes)
             .map_err(|error| format!("n{} sent an invalid message: {error}", from + 1))?;
+        // A server reports a connection before its first delta. An empty node has no other way to
+        // learn that the sender exists, and that a purge must wait for it.
+        if matches!(message, Message::Fresh { .. } | Message::Missing { .. })
+            && !self.is_connected(from, to)
+            && !self.machines[to].map().members.contains_key(&node_id(from))
+        {
+            return Ok(());
+        }
         self.enqueue(to, Input::Message { from: node_id(from), message });
         Ok(())
     }
