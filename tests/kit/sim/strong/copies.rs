@@ -92,7 +92,9 @@ impl Simulation {
             Err(_) if has_flip => None,
             history => history?.map(|changes| (after, changes)),
         };
-        let is_first = !self.strong.ledgers.contains_key(&lineage);
+        // The turn that begins the ledger may still wait for its sync.
+        let is_first = !self.strong.ledgers.contains_key(&lineage)
+            && before.is_none_or(|(earlier, _)| earlier != lineage);
         let reads_all = is_first || !has_flip && (history.is_none() || revision % 8 == 0);
         let keys = reads_all.then(|| all_keys(&copy, has_flip)).transpose()?;
         Ok(Some(Sighting { store, lineage, revision, is_damaged, history, keys }))
