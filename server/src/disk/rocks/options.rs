@@ -28,6 +28,8 @@ const NEW_MANIFESTS: &str = "max_manifest_file_size=1;max_manifest_space_amp_pct
 /// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
 /// setter.)
 const LOG_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.10";
+/// Caches the last insert position of each shard, so that the search for the next begins nearby.
+const CELL_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.2";
 /// Number of flushed tables of the log at which they are compacted, unless they reach
 /// [`COMPACTION_BYTES_MAX`] first. Each has deltas of all shards, so that rewrites the older ones.
 const LOG_NEW_TABLES_MAX: i32 = 10;
@@ -243,6 +245,9 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     if is_read_by_key {
         options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
         options.set_memtable_whole_key_filtering(true);
+    }
+    if space == Space::Cell {
+        options = options.get_options_from_string(CELL_INSERT_HINT).expect("RocksDB knows its own option");
     }
     if space == Space::Log {
         options = options.get_options_from_string(LOG_INSERT_HINT).expect("RocksDB knows its own option");

@@ -24,6 +24,8 @@ const SECTORS: u8 = 8;
 pub(super) const ROW_BYTES_MAX: usize = 4096;
 /// Approximate bytes that a row takes beside its key and value.
 const ROW_OVERHEAD_BYTES: usize = 96;
+/// Bytes that the prefix of a counter's slots adds to the key of its head, unless that is escaped.
+const SLOTS_MARK_BYTES: usize = 2;
 
 /// The cache.
 pub(super) struct RowCache {
@@ -75,8 +77,13 @@ impl<'a> RowName<'a> {
     }
 
     /// Names the list of the slots with a prefix. No row has that key.
+    ///
+    /// The list is read right after the head of its counter, so it gets the head's place in the hash
+    /// table, which the processor has just fetched.
     pub(super) fn of_slots(prefix: &'a [u8]) -> Self {
-        RowName { space: Space::Cell, key: prefix, hash: xxh3_64_with_seed(prefix, 0) }
+        let head = &prefix[..prefix.len().saturating_sub(SLOTS_MARK_BYTES)];
+        let hash = xxh3_64_with_seed(head, Space::Head as u64) ^ (1 << 63);
+        RowName { space: Space::Cell, key: prefix, hash }
     }
 }
 
@@ -249,7 +256,8 @@ mod tests {
         assert_eq!(cache.bytes(), 0);
         assert_eq!(get(&cache, 1, "head"), "head");
         assert_eq!(read(&cache, RowName::of(Space::Cell, b"k").unwrap(), 1, "cell"), "cell");
-        assert_eq!(read(&cache, RowName::of_slots(b"k"), 1, "slots"), "slots");
+        assert_eq!(read(&cache, RowName::of_slots(b"k\0\x01"), 1, "slots"), "slots");
+        assert_eq!(get(&cache, 1, "disk"), "head");
     }
 
     #[test]
