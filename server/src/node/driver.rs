@@ -55,6 +55,8 @@ use tokio::sync::mpsc::error::TryRecvError;
 const TURN_INPUTS_MAX: usize = 32;
 /// Number of Redis commands after which a turn takes no further input, for the same reason.
 const TURN_COMMANDS_MAX: usize = 64;
+/// The same limit while twice as many inputs wait as the turn has taken. Those keep the cores busy.
+const BUSY_TURN_COMMANDS_MAX: usize = 256;
 /// Maximum bytes of a turn: values of requests, and messages. At the limit the turn takes no
 /// further input.
 const TURN_BYTES_MAX: usize = 4 << 20;
@@ -355,7 +357,9 @@ impl Driver {
             }
             inputs += 1;
             self.bulk.count_others(bytes);
-            if inputs == TURN_INPUTS_MAX || commands >= TURN_COMMANDS_MAX || bytes >= TURN_BYTES_MAX {
+            let has_enough_commands = commands >= TURN_COMMANDS_MAX
+                && (commands >= BUSY_TURN_COMMANDS_MAX || queue.len() < 2 * inputs);
+            if inputs == TURN_INPUTS_MAX || has_enough_commands || bytes >= TURN_BYTES_MAX {
                 return Ok(steps);
             }
             match queue.try_recv() {
