@@ -78,8 +78,8 @@ impl<'a> RowName<'a> {
 
     /// Names the list of the slots with a prefix. No row has that key.
     ///
-    /// The list is read right after the head of its counter, so it gets the head's place in the hash
-    /// table, which the processor has just fetched.
+    /// The list is read right after the head of its counter, so it gets the head's place in the
+    /// hash table, which the processor has just fetched.
     pub(super) fn of_slots(prefix: &'a [u8]) -> Self {
         let head = &prefix[..prefix.len().saturating_sub(SLOTS_MARK_BYTES)];
         let hash = xxh3_64_with_seed(head, Space::Head as u64) ^ (1 << 63);
