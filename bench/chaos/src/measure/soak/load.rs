@@ -39,7 +39,7 @@ pub(super) const LOADS: [SoakLoad; 5] = [
         round: r#"PUT /v1/kv/soak/value/ANY VALUE
             PUT /v1/kv/soak/session/NEW?ttl=60s VALUE
             GET /v1/kv/soak/session/NEW
-            PUT /v1/kv/soak/multi/NEW?type=multi&ttl=30s NEW
+            PUT /v1/kv/soak/multi/NEW?type=multi&ttl=30s&overwrite=true NEW
             POST /v1/kv/soak/count/ANY {"op":"increment"}
             POST /v1/kv/soak/stock?type=bounded {"op":"increment","by":-1}
             POST /v1/kv/soak/set {"op":"add","members":["NEW"]}
@@ -128,7 +128,7 @@ impl SoakClient {
     }
 
     /// Returns the time and result of each request. A round that fails is repeated, so that no
-    /// removal is left out.
+    /// removal is left out. So is the first, to show that this works.
     pub(super) fn work(
         mut self,
         hours: &Range<Instant>,
@@ -141,6 +141,7 @@ impl SoakClient {
         while due < hours.end && !is_aborted.load(Ordering::Relaxed) {
             pause_until(due);
             let [new, old] = [round, round - KEPT_ROUNDS].map(|round| format!("{}-{round:07}", self.region));
+            let is_first = sent.is_empty();
             let is_whole = self.load.round.lines().map(str::trim).all(|form| {
                 let any = rng.random_range(0..SHARED_KEYS).to_string();
                 let named = form
@@ -158,7 +159,7 @@ impl SoakClient {
                 sent.push((began..Instant::now(), result));
                 is_answered
             });
-            round += u32::from(is_whole);
+            round += u32::from(is_whole && !is_first);
             if !is_whole || round.is_multiple_of(CONNECTION_ROUNDS) {
                 self.connections.close();
             }
