@@ -46,16 +46,12 @@ struct Strong {
 }
 
 impl StrongField {
-    /// Returns the lines about strong keys, if they are enabled.
-    fn lines(&self, view: &Cluster) -> String {
+    /// Returns the line about strong keys, if they are enabled.
+    fn line(&self) -> String {
         let Some(Strong { enabled: true, revision, bytes }) = &self.strong else { return String::new() };
         let state =
             revision.zip(*bytes).map(|(revision, bytes)| format!(", revision {revision}, {bytes} bytes"));
-        let mut lines = format!("strong keys: enabled{}\n", state.unwrap_or_default());
-        if view.members.iter().filter(|member| member.voter).count() == 1 {
-            lines += "note: with a single voter, a write of a strong key is on one disk; three data nodes give three voters\n";
-        }
-        lines
+        format!("strong keys: enabled{}\n", state.unwrap_or_default())
     }
 }
 
@@ -87,7 +83,7 @@ pub(super) fn describe(
     }
     head += &format!("data: {}\n", view.placement);
     head.extend(strong.placements.iter().map(super::placements::lines));
-    head += &strong.lines(view);
+    head += &strong.line();
     if strong.queues.region.is_some() || strong.queues.changing.is_some() || !strong.queues.homes.is_empty() {
         head += &super::queue_region::describe(&strong.queues);
     }
@@ -178,13 +174,13 @@ mod tests {
         );
         assert_eq!(
             text.lines().count(),
-            17,
-            "three lines of head, two of placement, two of strong keys, health, problem, warning, four lines of members, three of links: {text}"
+            16,
+            "three lines of head, two of placement, strong keys, health, problem, warning, four lines of members, three of links: {text}"
         );
         assert!(text.contains("- n3 does not answer") && text.contains("320 ms"), "{text}");
         assert!(text.contains("connected, round trip 0.5 ms") && !text.contains('\u{1b}'), "{text}");
         assert!(text.lines().any(|line| line.contains("b:1") && line.contains("does not answer")), "{text}");
-        assert!(text.contains("enabled, revision 7, 90 bytes\nnote: with a single voter"), "{text}");
+        assert!(text.contains("enabled, revision 7, 90 bytes\n"), "{text}");
         assert!(text.contains("unreachable for 5.2 s"), "{text}");
         assert!(text.lines().any(|line| line.contains("a:1") && line.contains(" 288 ")), "{text}");
         assert!(text.contains("order of leaders: n2, n1\n") && text.contains(" witness "), "{text}");
