@@ -113,7 +113,11 @@ fn accept_loss() -> Command {
 
 /// Adds the options of the commands that change the members.
 fn with_change_arguments(command: Command) -> Command {
-    let yes = Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Do not ask for confirmation");
+    let help = match command.get_name() {
+        "plan" => "Ignored, so that `plan` takes the same options as `commit`",
+        _ => "Do not ask for confirmation",
+    };
+    let yes = Arg::new("yes").long("yes").action(ArgAction::SetTrue).help(help);
     admin::with_arguments(command.arg(yes))
 }
 
@@ -239,7 +243,7 @@ async fn change(
     let asks = !flag(matches, "yes") && !is_harmless;
     if asks {
         if environment.terminal.is_none() {
-            return Err(CliError::Usage("nobody can be asked here: use --yes".into()));
+            return Err(CliError::Usage("cannot ask for confirmation without a terminal: use --yes".into()));
         }
         let planned = send(true, None).await?;
         if_epoch = serde_json::from_slice(&planned).ok().map(|plan: ShardPlan| plan.epoch);

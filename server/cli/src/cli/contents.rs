@@ -93,7 +93,8 @@ pub(super) async fn delete(matches: &ArgMatches, mut environment: Environment<'_
     if is_dry_run || !flag(matches, "yes") {
         if !is_dry_run && environment.terminal.is_none() {
             return Err(CliError::Usage(
-                "nobody can be asked here: use --yes, or --dry-run to count the keys".into(),
+                "cannot ask for confirmation without a terminal: use --yes, or --dry-run to count the keys"
+                    .into(),
             ));
         }
         count = Some(deletion().dry_run().await?.keys);

@@ -167,7 +167,7 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
             let since_ms = survey.member(node).and_then(|member| member.unreachable_ms);
             let since = since_ms
                 .filter(|ms| *ms >= 1_000)
-                .map(|ms| format!(" for {} s", ms / 1_000))
+                .map(|ms| format!(" (unreachable for {} s)", ms / 1_000))
                 .unwrap_or_default();
             // The other nodes notice a death a moment later at most.
             if !since.is_empty() && survey.detoured.contains(&node) {

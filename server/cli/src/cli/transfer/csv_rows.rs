@@ -182,7 +182,8 @@ impl<R: Read> CsvRows<R> {
         if cells.len() < width || cells[width..].iter().any(|cell| !cell.trim().is_empty()) {
             let header =
                 self.header_line.map_or("--columns".into(), |line| format!("the header in line {line}"));
-            return Err(format!("{} cells, but {header} has {width}", cells.len()));
+            let noun = if cells.len() == 1 { "cell" } else { "cells" };
+            return Err(format!("{} {noun}, but {header} has {width}", cells.len()));
         }
         if self
             .names

@@ -62,6 +62,7 @@ fn no_row_is_taken_for_the_header() {
         (format!("{rows}cy,\"post|email|phone\"\n"), "ada bob cy"),
         (format!("{rows}cy,\"post|email|phone\"\ndi,web\n"), "ada bob cy di"),
         (format!("{rows}cy,email,phone\ndi,web,phone\n"), "line 4: 3 cells, but the header in line 1 has 2"),
+        (format!("{rows}cy\ndi,web\n"), "line 4: 1 cell, but the header in line 1 has 2"),
         (format!("Smith, John\n{rows}"), "ada bob"),
         (format!("Exported,today\n\n{rows}"), "ada bob"),
         (format!("Account,4711\n{rows}"), "ada bob"),

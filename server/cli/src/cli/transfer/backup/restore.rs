@@ -88,7 +88,7 @@ pub(in crate::cli) async fn run(
             format!("The keys of the backup replace those with the same names in {}", filled.join(", "));
         if environment.terminal.is_none() {
             return Err(CliError::Usage(format!(
-                "{effect}. Nobody can be asked here: use --yes, or --bucket with --into"
+                "{effect}. Confirm that with --yes, or use --bucket with --into"
             )));
         }
         environment.confirm(&effect)?;
