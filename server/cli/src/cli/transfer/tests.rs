@@ -235,7 +235,7 @@ fn a_bad_record_is_named_with_its_line() {
         (b"id,n\n1,\"a\n2,b\n", "line 2: a quote is not closed"),
         (b"id,n\n1,\"a\n2,\"b\"\n", "line 2: text follows a closing quote"),
         (b"id,n\n1,a,b\n", "line 2: 3 cells"),
-        (b"id,n\n1\n", "line 2: 1 cells"),
+        (b"id,n\n1\n", "line 2: 1 cell,"),
         (b"id,n\n ,a\n", "line 2: the key in the column `id` is empty"),
         (b"id,n\n1,\xfc\n", "line 2: not UTF-8"),
         (b"id,n\n1,a\nid,n\n", "line 3: the row repeats the header"),
