@@ -20,8 +20,9 @@ KEYS ?= 1000000
 ARGS ?=
 
 # Number of inputs for each decoder of `make fuzz`. TARGET=name runs one decoder only, and
-# INPUT=file one input of it.
+# INPUT=file one input of it. A slow decoder stops after FUZZ_SECONDS.
 RUNS ?= 2000000
+FUZZ_SECONDS ?= 600
 TARGET ?=
 INPUT ?=
 
@@ -168,7 +169,7 @@ fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=na
 	env CARGO_TARGET_DIR="$(FUZZ_DIRECTORY)" RUSTFLAGS="$(FUZZ_FLAGS)" \
 		cargo build --release --quiet --package meridian-fuzz --features libfuzzer --target $(FUZZ_HOST)
 	$(FUZZ_DIRECTORY)/$(FUZZ_HOST)/release/decoders --runs $(RUNS) --directory "$(FUZZ_DIRECTORY)" \
-		$(if $(TARGET),--target $(TARGET)) $(if $(INPUT),--input $(INPUT))
+		--seconds $(FUZZ_SECONDS) $(if $(TARGET),--target $(TARGET)) $(if $(INPUT),--input $(INPUT))
 
 bench: build ## measures one node in 3 minutes, and writes the figures to RESULT=file
 	@mkdir -p "$(dir $(RESULT))"

@@ -12,3 +12,8 @@ pub struct Decoder {
     /// Maximum memory that a check allocates for each byte of input.
     pub memory_per_byte: u64,
 }
+
+/// Returns texts as seeds.
+pub(crate) fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
+    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
+}

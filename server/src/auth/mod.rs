@@ -11,6 +11,8 @@ mod ticket;
 mod access;
 mod changes;
 mod backup;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod decoders;
 
 pub use access::Access;
 pub use caller::{Caller, Right};

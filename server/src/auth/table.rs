@@ -87,6 +87,10 @@ fn decode(entry: &Entry) -> Option<Grant> {
     let Entry::Key(ListedKey { value: ListedValue::Value(Value::Register { bytes, .. }), .. }) = entry else {
         return None;
     };
+    decode_grant(bytes)
+}
+
+pub(super) fn decode_grant(bytes: &[u8]) -> Option<Grant> {
     serde_json::from_slice(bytes).ok().filter(|grant: &Grant| check_name(&grant.name).is_ok())
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 /// rows compressed, and for other nodes on the machine.
 const CACHE_PART: usize = 16;
 /// Minimum bytes of the default cache. It is also the size if the memory is unknown.
-const CACHE_BYTES_MIN: usize = 64 << 20;
+pub(super) const CACHE_BYTES_MIN: usize = 64 << 20;
 
 /// Returns the default of `--cache-bytes`.
 pub(super) fn cache_bytes() -> usize {
@@ -15,7 +15,7 @@ pub(super) fn cache_bytes() -> usize {
 }
 
 /// Returns that default for the files of a system. Any of them may be missing.
-fn cache_bytes_of(read: &dyn Fn(&Path) -> Option<String>) -> usize {
+pub(super) fn cache_bytes_of(read: &dyn Fn(&Path) -> Option<String>) -> usize {
     let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
         let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
         line.split_whitespace().next()?.parse::<usize>().ok()?.checked_mul(1024)

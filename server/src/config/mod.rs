@@ -15,6 +15,8 @@ mod memory;
 mod options;
 mod parse;
 mod sources;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod decoders;
 
 pub use crate::identity::label;
 pub use given::{ConfigError, Source};

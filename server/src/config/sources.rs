@@ -119,7 +119,12 @@ pub(super) fn file_path<'a>(matches: &'a ArgMatches, variables: &'a [(String, St
 /// The file cannot be read, is not TOML, or has an unknown or duplicate field.
 pub(super) fn read_file(path: &Path) -> Result<Vec<Given>, ConfigError> {
     let text = read_text(path).map_err(|error| ConfigError::Unreadable { path: path.into(), error })?;
-    let table: toml::Table = toml::from_str(&text)
+    from_toml(path, &text)
+}
+
+/// Like [`read_file`], for the text of the file.
+pub(super) fn from_toml(path: &Path, text: &str) -> Result<Vec<Given>, ConfigError> {
+    let table: toml::Table = toml::from_str(text)
         .map_err(|error| ConfigError::NotToml { path: path.into(), error: Box::new(error) })?;
     let mut given: Vec<Given> = Vec::new();
     for (field, value) in table {

@@ -7,11 +7,12 @@ use super::parameters::Parameters;
 use super::route::{self, Resource};
 use super::routes::strong;
 use super::routes::{batch, buckets, kv, operations};
-use crate::decoder::Decoder;
+use crate::decoder::{Decoder, texts};
 use crate::net::Arrival;
 use hyper::header::{HOST, HeaderValue, ORIGIN};
 use hyper::{Method, Request, Uri};
 use meridian_api::kv::KEY64;
+use meridian_core::item_id::ItemId;
 use meridian_core::path::Path;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::strong::LEASE_TTL_MS;
@@ -35,10 +36,6 @@ pub(crate) const DECODERS: [Decoder; 7] = [
     Decoder { name: "http-strong", check: strong_body, seeds: strong_bodies, memory_per_byte: WORDS },
     Decoder { name: "http-policy", check: policy, seeds: policies, memory_per_byte: WORDS },
 ];
-
-fn texts(texts: &[&str]) -> Vec<Vec<u8>> {
-    texts.iter().map(|text| text.as_bytes().to_vec()).collect()
-}
 
 /// Parses the target of a request: its path and its parameters. A key in the path survives being
 /// encoded again.
@@ -136,8 +133,11 @@ fn paths() -> Vec<Vec<u8>> {
     texts(&["", "/a", "/address/city", "/a~1b/~0/ü"])
 }
 
-/// Parses operations. They keep to the limits.
+/// Parses operations, and a merge patch. They keep to the limits.
 fn ops(bytes: &[u8]) -> bool {
+    if let Ok(patch) = operations::patch(None, bytes) {
+        is_within(&Path::default(), &patch);
+    }
     let Ok((write, _)) = operations::parse(bytes) else { return false };
     match &write {
         Write::Map(fields) => {
@@ -171,6 +171,7 @@ fn is_within(path: &Path, write: &Write) {
 }
 
 fn some_ops() -> Vec<Vec<u8>> {
+    let id = ItemId::imported(None, 7).expect("an id");
     texts(&[
         r#"{"op":"increment","by":-5}"#,
         r#"{"op":"reset"}"#,
@@ -182,6 +183,19 @@ fn some_ops() -> Vec<Vec<u8>> {
         r#"{"op":"set","value":{"a":[1,2.5e3,null,"x"]}}"#,
         r#"{"ops":[{"op":"set","path":["a","b"],"value":true,"type":"multi"},{"op":"remove","path":["old"]}]}"#,
         r#"{"op":"increment","path":["visits"]}"#,
+        r#"{"ops":[{"op":"expire","ttl":"1h30m"},{"op":"persist"}]}"#,
+        r#"{"op":"score","member":"a","value":"-inf","keep":"highest"}"#,
+        r#"{"ops":[{"op":"increment","member":"a","by":1.5},{"op":"remove","member":"b"}]}"#,
+        r#"{"ops":[{"op":"push","value":"a","content_type":"a/b"},{"op":"trim","length":9}]}"#,
+        r#"{"op":"pop","end":"back"}"#,
+        &format!(r#"{{"op":"insert","after":"{id}","value":1}}"#),
+        &format!(r#"{{"op":"replace","id":"{id}","value":1}}"#),
+        r#"{"ops":[{"op":"append","id":"5-1","fields":{"a":"b"}},{"op":"remove","id":"1-0"}]}"#,
+        &format!(r#"{{"op":"restore","type":"list","value":[{{"id":"{id}","value":1}}]}}"#),
+        r#"{"op":"restore","type":"stream","value":{"entries":[{"id":"1-1","fields":{"a":"b"}}]}}"#,
+        r#"{"op":"restore","type":"distinct","value":{"registers":"SFlMTAEAAAAAAAAAAAAAAIR//g=="}}"#,
+        r#"{"ops":[{"op":"merge","value":{"a":{"b":null}}},{"op":"push","path":["c"],"value":[]}]}"#,
+        r#"{"op":"increment","type":"json","path":["a"],"by":1.5e-2}"#,
     ])
 }
 

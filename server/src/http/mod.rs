@@ -15,6 +15,8 @@ mod app;
 mod body;
 #[cfg(any(test, fuzzing))]
 mod decoders;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod head_decoders;
 mod consistency;
 mod exchange;
 mod guard;

@@ -65,9 +65,12 @@ impl Cluster {
 
     pub(super) fn read(directory: &Path) -> Result<Cluster, IdentityError> {
         let path = directory.join(CLUSTER_FILE);
-        let unusable = |reason: String| IdentityError::Unusable { path: path.clone(), reason };
-        let file: ClusterFile =
-            serde_json::from_str(&read(&path)?).map_err(|error| unusable(error.to_string()))?;
+        Cluster::parse(&path, &read(&path)?)
+    }
+
+    pub(super) fn parse(path: &Path, text: &str) -> Result<Cluster, IdentityError> {
+        let unusable = |reason: String| IdentityError::Unusable { path: path.into(), reason };
+        let file: ClusterFile = serde_json::from_str(text).map_err(|error| unusable(error.to_string()))?;
         let secret = from_hex(&file.secret)
             .ok_or_else(|| unusable("the secret must have 64 hexadecimal digits".into()))?;
         Ok(Cluster { id: file.cluster, secret })

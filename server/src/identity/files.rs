@@ -29,13 +29,18 @@ pub(super) fn read(path: &Path) -> Result<String, IdentityError> {
     if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(at(path))? as u64 > FILE_BYTES_MAX {
         return Err(unusable(path, "the file is larger than 64 MiB"));
     }
+    plain_text(path, &bytes)
+}
+
+/// Like [`read`], for the bytes of the file.
+pub(super) fn plain_text(path: &Path, bytes: &[u8]) -> Result<String, IdentityError> {
     if bytes.contains(&0) {
         return Err(unusable(
             path,
             "the file is binary or UTF-16: save it as UTF-8 text, and convert DER to PEM",
         ));
     }
-    let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+    let text = String::from_utf8_lossy(bytes).replace('\u{feff}', "");
     // `cat` leaves two markers on one line if the first file does not end with a line break.
     let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())

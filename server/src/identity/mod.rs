@@ -24,6 +24,8 @@ mod reload;
 mod revocation;
 mod signer;
 mod trust;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod decoders;
 
 pub use bundle::Bundle;
 pub use certificate::{Certificate, provider};

@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use meridian_server::decoder::Decoder;
 use meridian_server::decoders;
-use meridian_tests::decoders::{Target, all, found};
+use meridian_tests::decoders::{Target, all, commands, found};
 use meridian_tests::seeds::{cores, run_all};
 use std::fs;
 use std::ops::ControlFlow;
@@ -31,6 +31,9 @@ struct Cli {
     /// Number of inputs for each target.
     #[arg(long, default_value_t = 2_000_000)]
     runs: u64,
+    /// Seconds after which a slow target stops, with fewer inputs.
+    #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
     /// Run only this target.
     #[arg(long)]
     target: Option<String>,
@@ -52,15 +55,16 @@ struct Ran {
     broken: Option<String>,
 }
 
-/// Returns all targets of core and the server.
+/// Returns all targets of the kit, the command line and the server. The slowest come first.
 pub(crate) fn targets() -> Vec<Target> {
-    let server = decoders::all().into_iter().map(|Decoder { name, check, seeds, memory_per_byte }| Target {
+    let shell = meridian_cli::cli::decoders::all().into_iter().chain(decoders::all());
+    let shell = shell.map(|Decoder { name, check, seeds, memory_per_byte }| Target {
         name,
         check,
         seeds,
         memory_per_byte,
     });
-    all().into_iter().chain(server).collect()
+    commands::TARGETS.into_iter().chain(shell).chain(all()).collect()
 }
 
 /// Runs the targets, and exits.
@@ -89,7 +93,12 @@ fn drive(cli: &Cli) -> Result<()> {
     let mut broken = Vec::new();
     let mut heard = 0;
     let count = targets.len();
-    println!("{count} decoders, {} executions each, {} at a time.", cli.runs, cores().min(count));
+    println!(
+        "{count} decoders, {} executions or {} s each, {} at a time.",
+        cli.runs,
+        cli.seconds,
+        cores().min(count)
+    );
     run_all(
         0..count as u64,
         cores(),
@@ -125,6 +134,7 @@ fn run(target: &Target, cli: &Cli) -> Result<Ran> {
     let begun = Instant::now();
     let status = itself(target.name)?
         .arg(format!("-runs={}", cli.runs))
+        .arg(format!("-max_total_time={}", cli.seconds))
         .arg(format!("-max_len={BYTES_MAX}"))
         .arg(format!("-timeout={SECONDS_MAX}"))
         .arg(format!("-artifact_prefix={}/", kept.display()))
@@ -137,7 +147,7 @@ fn run(target: &Target, cli: &Cli) -> Result<Ran> {
     let said = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
     let executions = said.lines().find_map(|line| line.strip_prefix("stat::number_of_executed_units:"));
     let executions = executions.and_then(|number| number.trim().parse().ok()).unwrap_or(0);
-    let is_whole = status.success() && executions >= cli.runs;
+    let is_whole = status.success() && (executions >= cli.runs || begun.elapsed().as_secs() >= cli.seconds);
     Ok(Ran {
         name: target.name,
         executions,

@@ -152,7 +152,7 @@ fn read_token(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Parses a secret, or the JSON that `meridian token create` prints in a pipe.
-fn parse_token(bytes: &[u8]) -> io::Result<Option<String>> {
+pub(super) fn parse_token(bytes: &[u8]) -> io::Result<Option<String>> {
     let text = str::from_utf8(bytes).map_err(|_| io::Error::other("not UTF-8"))?;
     let text = text.trim_start_matches('\u{feff}').trim();
     let json: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
@@ -170,7 +170,7 @@ fn endpoints(variable: Option<&OsString>) -> Result<Vec<Endpoint>, CliError> {
         .map_err(|error| usage(&error))
 }
 
-fn endpoint_list(text: &str) -> Result<Vec<Endpoint>, String> {
+pub(super) fn endpoint_list(text: &str) -> Result<Vec<Endpoint>, String> {
     let endpoints = input::list(text).map(str::parse).collect::<Result<Vec<_>, _>>()?;
     if endpoints.is_empty() {
         Err(format!("expected an endpoint, like {ENDPOINT_DEFAULT}"))
@@ -180,7 +180,7 @@ fn endpoint_list(text: &str) -> Result<Vec<Endpoint>, String> {
 }
 
 /// Parses a number of seconds, also with an exponent, or a time with a unit.
-fn seconds(text: &str) -> Result<Duration, String> {
+pub(super) fn seconds(text: &str) -> Result<Duration, String> {
     let expected = "expected a time from 1ms to 1d, like 5s, or a number of seconds";
     let seconds = text.trim().parse().or_else(|_| input::duration(text, None).map(|time| time.as_secs_f64()));
     let seconds = seconds.map_err(|cause| format!("{expected}; {cause}"))?;

@@ -36,6 +36,8 @@ mod transfer;
 mod version;
 mod watch;
 mod words;
+#[cfg(any(test, fuzzing))]
+pub mod decoders;
 
 pub use environment::{
     CA_FILE_VARIABLE, DATA_DIR_VARIABLE, ENDPOINT_VARIABLE, ENDPOINTS_VARIABLE, Environment, TOKEN_VARIABLE,

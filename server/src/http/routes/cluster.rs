@@ -143,7 +143,7 @@ pub(in crate::http) async fn queues(
 }
 
 /// Takes the parameters `region` and `level`.
-fn queue_region(parameters: &mut Parameters) -> Result<Option<QueueRegion>, ApiError> {
+pub(in crate::http) fn queue_region(parameters: &mut Parameters) -> Result<Option<QueueRegion>, ApiError> {
     let level = parameters.text("level")?.map(|level| level.trim().to_ascii_lowercase().replace('-', "_"));
     let counts_alone = match level.as_deref() {
         None | Some("quorum") => false,
@@ -235,7 +235,7 @@ async fn check_change(
 }
 
 /// Parses an order of leaders, like `n1,n2,region=us`. That of `auto` is empty.
-fn parse_order(text: &str) -> Result<Vec<String>, ApiError> {
+pub(in crate::http) fn parse_order(text: &str) -> Result<Vec<String>, ApiError> {
     let entry = |item: &str| match item.split_once('=') {
         None => label(item),
         Some((word, region)) => {
@@ -255,7 +255,7 @@ fn parse_order(text: &str) -> Result<Vec<String>, ApiError> {
 }
 
 /// Parses a number of copies, or one for each region, like `eu=3,us=2`.
-fn parse_copies(text: &str) -> Result<Copies, ApiError> {
+pub(in crate::http) fn parse_copies(text: &str) -> Result<Copies, ApiError> {
     let regions: BTreeMap<String, u8> =
         if text.contains('=') { numbers(text)?.into_iter().collect() } else { BTreeMap::new() };
     let count = if regions.is_empty() {

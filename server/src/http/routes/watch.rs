@@ -25,7 +25,7 @@ use serde::Serialize;
 use std::fmt::Display;
 use std::{io, iter};
 
-const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "since", "ticket"];
+pub(in crate::http) const PARAMETERS: [&str; 4] = ["prefix", "prefix64", "since", "ticket"];
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// Answers a request for a stream of changes. hyper asks for the next events when the client has
@@ -76,7 +76,7 @@ pub(in crate::http) fn redeem_ticket(
     Ok(Some(exchange.service.access.redeem_ticket(&ticket, &watch)?))
 }
 
-fn selection(bucket: &str, parameters: &mut Parameters) -> Result<Selection, ApiError> {
+pub(in crate::http) fn selection(bucket: &str, parameters: &mut Parameters) -> Result<Selection, ApiError> {
     let prefix = parameters.text_or_base64("prefix", "prefix64")?.unwrap_or_default();
     Ok(Selection { bucket: names::bucket(bucket)?, prefix })
 }

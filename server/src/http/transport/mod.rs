@@ -12,3 +12,6 @@ mod http2;
 pub(super) mod idle;
 mod open_requests;
 mod shortcut;
+
+#[cfg(any(test, fuzzing))]
+pub(super) use shortcut::check_head;

@@ -18,7 +18,7 @@ pub(super) mod import;
 mod inner_array;
 mod json_texts;
 mod limits;
-mod live;
+pub(super) mod live;
 mod repeats;
 mod send;
 mod siblings;
@@ -26,6 +26,8 @@ mod source;
 mod walk;
 mod restoring;
 mod writer;
+#[cfg(any(test, fuzzing))]
+pub(super) mod decoders;
 
 #[cfg(test)]
 mod tests;

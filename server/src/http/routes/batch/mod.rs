@@ -142,7 +142,7 @@ fn request(
     let (place, operation) = if let Some(write) = write {
         (Place::Write, Operation::Write(kv.write_request(write, keyed)))
     } else {
-        let request = read::read_request(service, &kv, parameters)?;
+        let request = read::read_request(&service.tokens, &kv, parameters)?;
         let call = ReadCall { bucket: kv.bucket.clone(), key: kv.key.clone(), request: request.clone() };
         (Place::Read(call), Operation::Read(request))
     };

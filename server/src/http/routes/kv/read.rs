@@ -12,7 +12,7 @@ use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
 use crate::service::Service;
 use crate::service::reply::{Found, ReadReply, Served};
 use crate::service::request::{CallOptions, ReadCall};
-use crate::token::Collection;
+use crate::token::{Collection, Tokens};
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderMap, HeaderName, HeaderValue, IF_NONE_MATCH};
 use meridian_api::error::Code;
@@ -66,7 +66,7 @@ pub(super) async fn respond(
     let Exchange { service, caller, parts, .. } = exchange;
     let skips_large = parameters.flag(SKIP_LARGE)?;
     let wait = waiting::take(&mut parameters)?;
-    let call = match read_request(service, &kv, parameters) {
+    let call = match read_request(&service.tokens, &kv, parameters) {
         Ok(request) => ReadCall { bucket: kv.bucket, key: kv.key, request },
         Err(error) => return refuse(service, options, &kv, error),
     };
@@ -154,7 +154,7 @@ fn found_answer(
 
 /// Returns the core's request for what the parameters ask for.
 pub(in crate::http) fn read_request(
-    service: &Service,
+    tokens: &Tokens,
     kv: &KvRequest,
     mut parameters: Parameters,
 ) -> Result<ReadRequest, ApiError> {
@@ -170,7 +170,7 @@ pub(in crate::http) fn read_request(
     let is_page = prefix.is_some() || limit.is_some() || cursor.is_some();
     let after = |prefix: &str| {
         let collection = Collection { key: &kv.key, path: &path, prefix };
-        let open = |cursor: &[u8]| service.tokens.open_page(&kv.bucket, &collection, cursor);
+        let open = |cursor: &[u8]| tokens.open_page(&kv.bucket, &collection, cursor);
         cursor.as_deref().filter(|cursor| !cursor.is_empty()).map(open).transpose()
     };
     let (anchor, anchor_type) = anchor(&mut parameters)?.unzip();

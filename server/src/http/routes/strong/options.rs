@@ -88,7 +88,7 @@ pub(super) fn header_precondition(headers: &HeaderMap, is_read: bool) -> Result<
 }
 
 /// Parses a condition.
-pub(super) fn precondition(
+pub(in crate::http) fn precondition(
     if_match: Option<&str>,
     if_none_match: Option<&str>,
 ) -> Result<Precondition, ApiError> {

@@ -7,6 +7,9 @@
 mod request;
 mod output;
 
+#[cfg(any(test, fuzzing))]
+pub(in crate::http) use request::check_head;
+
 use super::idle::CHECK_INTERVAL;
 use crate::http::admission::Logged;
 use crate::http::answer::{self, Answer, ApiError};

@@ -173,6 +173,20 @@ fn number(digits: &[u8]) -> Option<usize> {
     str::from_utf8(digits).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
 }
 
+/// Parses a request, for fuzzers. It has exactly one length, and hyper reads the same target.
+#[cfg(any(test, fuzzing))]
+pub(in crate::http) fn check_head(bytes: &[u8]) -> bool {
+    let Some(Head { target, .. }) = Head::parse(bytes) else { return false };
+    assert!(Head::parse(&bytes[..bytes.len() - 1]).is_none());
+    assert!(Head::parse(&[bytes, b"\n"].concat()).is_none());
+    if target.starts_with('/') {
+        let uri = hyper::Uri::try_from(target).expect("hyper takes the target");
+        let parts = target.split_once('?').unwrap_or((target, ""));
+        assert_eq!((uri.path(), uri.query().unwrap_or_default()), parts);
+    }
+    true
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -115,16 +115,21 @@ impl Manifest {
         let sums =
             parse_checksums(&String::from_utf8_lossy(&sums)).ok_or(format!("{CHECKSUMS} is damaged"))?;
         check_sum(&sums, MANIFEST, &checksum(&bytes))?;
+        Ok((Manifest::parse(&bytes)?, sums))
+    }
+
+    /// Parses the content of [`MANIFEST`].
+    pub(super) fn parse(bytes: &[u8]) -> Result<Manifest, String> {
         let invalid = |error| format!("{MANIFEST} is invalid: {error}");
         let format =
-            serde_json::from_slice::<serde_json::Value>(&bytes).map_err(invalid)?["meridian_backup"].take();
+            serde_json::from_slice::<serde_json::Value>(bytes).map_err(invalid)?["meridian_backup"].clone();
         if format.as_u64().is_some_and(|format| ![PLAIN_FORMAT, COMPRESSED_FORMAT].contains(&format)) {
             return Err(format!("{MANIFEST} has the format {format}: use a newer `meridian`"));
         }
-        let manifest: Manifest = serde_json::from_slice(&bytes).map_err(invalid)?;
+        let manifest: Manifest = serde_json::from_slice(bytes).map_err(invalid)?;
         manifest
             .has_valid_parts()
-            .then_some((manifest, sums))
+            .then_some(manifest)
             .ok_or(format!("{MANIFEST} has an invalid list of parts"))
     }
 
@@ -174,7 +179,7 @@ pub(super) fn format_checksums(sums: &Checksums) -> String {
     sums.iter().map(|(file, sum)| format!("{sum}  {file}\n")).collect()
 }
 
-fn parse_checksums(text: &str) -> Option<Checksums> {
+pub(super) fn parse_checksums(text: &str) -> Option<Checksums> {
     let entry = |line: &str| {
         line.split_once(' ').map(|(sum, file)| (file.trim_matches([' ', '*']).into(), sum.to_lowercase()))
     };

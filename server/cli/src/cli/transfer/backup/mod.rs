@@ -19,3 +19,5 @@ mod list;
 mod series;
 pub(in crate::cli) mod command;
 pub(in crate::cli) mod restore;
+#[cfg(any(test, fuzzing))]
+pub(in crate::cli) mod decoders;

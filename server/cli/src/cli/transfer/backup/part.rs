@@ -94,7 +94,7 @@ impl PartParser {
         let bucket = |name: &str| Bucket::new(name).map_err(|error| error.to_string());
         Ok(Some(match line {
             _ if self.is_complete => return Err("it follows the last line".into()),
-            ExportLine { complete: Some(count), .. } if count + 1 == self.lines => {
+            ExportLine { complete: Some(count), .. } if count == self.lines - 1 => {
                 self.is_complete = true;
                 return Ok(None);
             }

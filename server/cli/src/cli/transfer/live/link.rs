@@ -191,7 +191,7 @@ pub(super) fn encode(words: &[&[u8]], out: &mut Vec<u8>) {
 }
 
 /// Reads a reply, and adds its size to `bytes`. Keeps nothing beyond [`REPLY_BYTES_MAX`].
-fn decode(input: &mut dyn BufRead, depth: usize, bytes: &mut u64) -> io::Result<Reply> {
+pub(super) fn decode(input: &mut dyn BufRead, depth: usize, bytes: &mut u64) -> io::Result<Reply> {
     let foreign = || io::Error::other("it does not speak the Redis protocol");
     let kind = *input.fill_buf()?.first().ok_or(ErrorKind::UnexpectedEof)?;
     if !b"+-:$*".contains(&kind) || depth > DEPTH_MAX {

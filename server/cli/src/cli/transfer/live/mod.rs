@@ -10,6 +10,8 @@ mod streams;
 mod read;
 mod url;
 mod write;
+#[cfg(any(test, fuzzing))]
+pub(in crate::cli) mod decoders;
 
 use super::background::{progress, unless_interrupted};
 use crate::cli::args::{flag, one};

@@ -180,7 +180,7 @@ pub(super) fn is_valid_key(key: &[u8]) -> bool {
 }
 
 /// Takes the contents of the reply to EXEC. Returns `None` if it has another form.
-fn take_portion(reply: &mut Reply, shape: Shape, first: usize) -> Option<Sight<Portion>> {
+pub(super) fn take_portion(reply: &mut Reply, shape: Shape, first: usize) -> Option<Sight<Portion>> {
     let Reply::Array(replies) = reply else { return None };
     let facts =
         replies.split_off(replies.len().checked_sub(matches!(shape, Shape::List | Shape::Stream).into())?);
@@ -192,15 +192,19 @@ fn take_portion(reply: &mut Reply, shape: Shape, first: usize) -> Option<Sight<P
         (left, [now, ..]) => Some(left.saturating_add(milliseconds(now)?)),
     };
     let cursor = |next: Option<String>| next.map_or(CURSOR_START.to_vec(), String::into_bytes);
-    let (cursor, items) = match (value, facts.first()) {
-        (Reply::Bulk(value), None) => (cursor(None), vec![mem::take(value)]),
-        (page, None) => take_page(page)?,
-        (page, Some(Reply::Integer(length))) => {
+    let (cursor, items) = match (shape, value, facts.first()) {
+        (Shape::String | Shape::Document, Reply::Bulk(value), _) => (cursor(None), vec![mem::take(value)]),
+        (Shape::Hash | Shape::Set | Shape::Sorted, page, _) => take_page(page)?,
+        (Shape::List, page, Some(Reply::Integer(length))) => {
             let items = take_strings(page)?;
             let end = first + items.len();
-            (cursor((end < *length as usize).then(|| (end - 1).to_string())), items)
+            let next = if end < *length as usize { Some(end.checked_sub(1)?.to_string()) } else { None };
+            (cursor(next), items)
         }
-        (page, Some(info)) => streams::page(page, info).map(|(items, next)| (cursor(next), items))?,
+        (Shape::Stream, page, Some(info)) => {
+            streams::page(page, info).map(|(items, next)| (cursor(next), items))?
+        }
+        _ => return None,
     };
     let mut names = items.iter().step_by(shape.width());
     Some(if matches!(shape, Shape::Hash | Shape::Set) && names.any(|name| name.len() > MEMBER_BYTES_MAX) {

@@ -72,7 +72,10 @@ pub(super) fn groups(link: &mut Link<'_>, key: &[u8]) -> Result<Option<Vec<Vec<u
 }
 
 /// Does the work of [`groups`]. A cursor is read before its pending entries, so none is missed.
-fn group_items(key: &[u8], ask: &mut impl FnMut(&[&[u8]]) -> Option<Vec<Reply>>) -> Option<Vec<Vec<u8>>> {
+pub(super) fn group_items(
+    key: &[u8],
+    ask: &mut impl FnMut(&[&[u8]]) -> Option<Vec<Reply>>,
+) -> Option<Vec<Vec<u8>>> {
     let mut items = Vec::new();
     for info in ask(&[b"XINFO", b"GROUPS", key])? {
         let group = bytes(fact(&info, "name")?)?;
