@@ -15,13 +15,16 @@ use meridian_core::publication::ChannelMessage;
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
 use meridian_core::storage::Space;
 use meridian_core::strong::StrongContent;
-use meridian_tests::decoders::{self, samples};
+use meridian_redis::table::{self, Action};
+use meridian_tests::decoders::{self, commands, samples};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Mutations per target.
 const MUTATIONS: u64 = 50_000;
+/// The same for Redis commands, which take far longer.
+const COMMAND_MUTATIONS: u64 = 3_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
@@ -160,12 +163,40 @@ const KINDS_OF_ROWS: [(&str, &str); 44] = [
     ("STAGED", "row-staged"),
 ];
 
+fn measure(run: &mut dyn FnMut()) -> u64 {
+    allocation_counter::measure(run).bytes_max
+}
+
 #[test]
 fn no_bytes_break_a_decoder() {
     for target in decoders::all() {
-        let measure = |run: &mut dyn FnMut()| allocation_counter::measure(run).bytes_max;
         let tally = decoders::short_run(&target, &decoders::found(target.name), MUTATIONS, &measure);
         println!("{:18} {:7} executions, {:6} accepted", target.name, tally.executions, tally.accepted);
+    }
+}
+
+#[test]
+fn no_extreme_number_and_no_mutation_of_a_redis_command_breaks_a_node() {
+    for target in commands::TARGETS {
+        let mut inputs = decoders::found(target.name);
+        for seed in (target.seeds)() {
+            for end in
+                (1..seed.len()).filter(|at| seed[at - 1].is_ascii_digit() && !seed[*at].is_ascii_digit())
+            {
+                let with = |extreme| [&seed[..end], &[!(extreme as u8)], &seed[end..]].concat();
+                inputs.extend((0..commands::EXTREMES.len()).map(with));
+            }
+        }
+        decoders::short_run(&target, &inputs, COMMAND_MUTATIONS, &measure);
+    }
+}
+
+#[test]
+fn every_redis_command_that_runs_beside_the_data_has_a_seed() {
+    let seeds = commands::TARGETS.map(|target| (target.seeds)().concat()).concat();
+    let seeds = String::from_utf8(seeds).expect("text").to_lowercase();
+    for spec in table::all().filter(|spec| !matches!(spec.action, Action::Connection)) {
+        assert!(seeds.lines().any(|line| line.split(' ').next() == Some(spec.name)), "{}", spec.name);
     }
 }
 

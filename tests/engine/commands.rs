@@ -1,40 +1,14 @@
 //! Redis commands on nodes in memory, and what the common ones cost.
 
 use crate::costs::Counted;
-use meridian_core::id::NodeId;
 use meridian_core::node::{Config, Input, Now};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::output::Output;
 use meridian_redis::reply::{Protocol, Reply};
-use meridian_redis::store::Audience;
 use meridian_redis::terms::Terms;
-use meridian_tests::lab::{Lab, config};
+use meridian_tests::lab::{Lab, Nobody, config};
 use std::sync::Arc;
-
-pub(crate) struct Nobody;
-
-impl Audience for Nobody {
-    fn receivers(&self, _: &[u8]) -> usize {
-        0
-    }
-
-    fn audience(&self, _: &[u8]) -> Vec<NodeId> {
-        Vec::new()
-    }
-
-    fn subscribers(&self, _: &[u8]) -> usize {
-        0
-    }
-
-    fn names(&self) -> Vec<Vec<u8>> {
-        Vec::new()
-    }
-
-    fn patterns(&self) -> usize {
-        0
-    }
-}
 
 /// Runs commands, which `;` separates, in one step. Returns the last reply, and the numbers of
 /// reads, scans, scanned rows and written rows.

@@ -10,7 +10,7 @@ use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;
 use meridian_redis::terms::Terms;
-use meridian_tests::lab::{Lab, SHARD, config, node_id};
+use meridian_tests::lab::{Lab, Nobody, SHARD, config, node_id};
 
 fn state(lab: &Lab, at: usize) -> HomeState {
     let of_node = |(from, output): &(usize, Output)| match output {
@@ -70,10 +70,7 @@ pub(crate) fn run(lab: &mut Lab, at: usize, lines: &str) -> Run {
         shards: None,
     });
     let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[at]);
-    member
-        .node
-        .transaction(now, &member.disk, |it| run.step(it, &crate::commands::Nobody))
-        .expect("the disk works");
+    member.node.transaction(now, &member.disk, |it| run.step(it, &Nobody)).expect("the disk works");
     lab.step(at, Input::Round);
     run
 }

@@ -1,6 +1,6 @@
 //! The rehearsal of a write reads all rows that the write needs.
 
-use crate::commands::{Nobody, counted, say};
+use crate::commands::{counted, say};
 use crate::wipes::fill;
 use meridian_core::databases;
 use meridian_core::expiry::ClusterTime;
@@ -17,8 +17,8 @@ use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Run, Unit};
 use meridian_redis::terms::Terms;
 use meridian_tests::lab::{
-    Lab, Participant, SHARD, add, bucket, clear, config, field, increment, key, node_id, put, remove, reset,
-    write_for, write_of,
+    Lab, Nobody, Participant, SHARD, add, bucket, clear, config, field, increment, key, node_id, put, remove,
+    reset, write_for, write_of,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;

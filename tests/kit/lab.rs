@@ -21,6 +21,7 @@ use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::storage::{MemStorage, Space, Storage};
 use meridian_core::types::Refusal;
+use meridian_redis::store::Audience;
 
 pub use crate::words::in_words;
 pub use crate::writes::{
@@ -450,6 +451,31 @@ impl Lab {
             Reply::Refused(refusal) => refusal.to_string(),
             other => panic!("{name} was to be read: {other:?}"),
         }
+    }
+}
+
+/// The audience of a node without subscribers.
+pub struct Nobody;
+
+impl Audience for Nobody {
+    fn receivers(&self, _: &[u8]) -> usize {
+        0
+    }
+
+    fn audience(&self, _: &[u8]) -> Vec<NodeId> {
+        Vec::new()
+    }
+
+    fn subscribers(&self, _: &[u8]) -> usize {
+        0
+    }
+
+    fn names(&self) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn patterns(&self) -> usize {
+        0
     }
 }
 

@@ -21,6 +21,7 @@ mod messages;
 mod rows;
 mod strong;
 mod salvaged;
+pub mod commands;
 mod mutation;
 mod short;
 
@@ -41,11 +42,13 @@ pub struct Target {
 
 /// Memory for any input: a Merkle tree allocates all its leaves at once.
 const MEMORY_BASE: u64 = (LEAVES * size_of::<u128>() * 2) as u64;
+/// Memory that no input may take beyond that.
+const MEMORY_MAX: u64 = 512 << 20;
 
 impl Target {
     /// Returns the maximum memory for an input of this length.
     pub fn memory_max(&self, bytes: usize) -> u64 {
-        MEMORY_BASE + self.memory_per_byte * bytes as u64
+        MEMORY_BASE + self.memory_per_byte.saturating_mul(bytes as u64).min(MEMORY_MAX)
     }
 }
 
