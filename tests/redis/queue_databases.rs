@@ -116,6 +116,31 @@ fn there_is_no_queue_database_before_the_version_switch() {
 }
 
 #[test]
+fn a_refused_command_fails_no_other_one_of_its_pipeline() {
+    let scratch = Scratch::new("queue-pipeline");
+    let cluster = start(&scratch, &["--shards=1 --redis-script-timeout-ms=2000"; 2]);
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    let fields = Value::from_iter((0..900).map(|field| (field.to_string(), 0))).to_string();
+    expect(&mut connections[0], r#"JSON.SET k $ {"part":{}}"#);
+    (0..24).for_each(|at| expect(&mut connections[0], &format!("JSON.SET k $.part.old{at} {fields}")));
+    // The read finds over 1,000 new rows among over 20,000 hidden ones, so it must wait for a
+    // purge. None runs during a script.
+    let script = "redis.call('JSON.SET', 'k', '$.part', ARGV[1])
+        redis.call('JSON.SET', 'k', '$.part.new', ARGV[1])
+        redis.call('JSON.GET', 'k')";
+    let pair = [encode(&["EVAL", script, "0", &fields]), encode_line("INCR n")].concat();
+    for connection in &mut connections {
+        connection.send(&pair.repeat(2)).unwrap();
+        for expected in ["-TRYAGAIN", "1", "-TRYAGAIN", "2"] {
+            let reply = connection.receive().unwrap().to_string();
+            assert_eq!(reply.split(' ').next(), Some(expected), "{reply}");
+        }
+        expect(connection, "DEL n -> 1");
+    }
+}
+
+#[test]
 fn a_lock_has_one_holder_through_a_cut_and_a_minority_is_told_to_try_again() {
     let scratch = Scratch::new("queue-cut");
     let cluster = start(&scratch, &REGIONS);
