@@ -273,3 +273,17 @@ macro_rules! as_in_core {
 }
 
 as_in_core!(ContentType, Context, Dot, KeyedRequest, Path, ShardId, StrongAnswer, StrongEntry, Type);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::forward::wire::{decode, encode};
+
+    #[test]
+    fn a_page_of_groups_over_the_limit_is_refused() {
+        let page = |limit| ReadRequest { part: Part::Groups { after: None, limit }, ..Default::default() };
+        let forwarded = |limit| decode::<ReadRequest>(&encode(&page(limit))).ok();
+        assert_eq!(forwarded(LIMIT_MAX), Some(page(LIMIT_MAX)));
+        assert_eq!(forwarded(LIMIT_MAX + 1), None);
+    }
+}
