@@ -57,7 +57,7 @@ fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeat
     assert_eq!(new.prints(&["export", "b"]), file);
     refused(
         new.cli(&["restore", "--from", &backup]).output().unwrap(),
-        "with the same names in b, e. Nobody can be asked",
+        "with the same names in b, e. Confirm that with --yes",
     );
     summary(new.cli(&["restore", "--from", &backup, "--yes"]).output().unwrap());
     assert_eq!(new.prints(&["export", "b"]), file);
