@@ -116,7 +116,9 @@ fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
     let patch =
         "\u{feff}{ \"s\": \"x\", \"n\": 0.1,\r\n \"big\": 123456789012345678901234567890, \"l\": [1.0] }";
     assert_eq!(bench.with("PATCH", DOCUMENT, &[], patch).status, 200);
-    bench.post(DOCUMENT, r#"{"op":"increment","path":["n"],"by":0.2}"#, r#"{"changed":1}"#);
+    for by in ["0.2", "1e3", "-1.5E1", "-985"] {
+        bench.post(DOCUMENT, &format!(r#"{{"op":"increment","path":["n"],"by":{by}}}"#), r#"{"changed":1}"#);
+    }
     let wide: Value = (0..1_001).map(|n| (n.to_string(), n)).collect();
     let deep = (0..40).fold(json!(1), |inner, _| json!({ "a": inner }));
     for (method, body, refusal) in [

@@ -13,11 +13,15 @@ use meridian_core::types::document::{JsonAction, JsonOp};
 
 /// True if an operation shows that its request is for a document.
 pub(super) fn is_named_by(op: &JsonOperation<'_>) -> bool {
-    let has_fraction =
-        || op.by.and_then(|by| Decimal::parse(by.get().as_bytes())).is_some_and(|by| by.whole().is_none());
+    let is_decimal = || op.by.is_some_and(|by| has_fraction_or_exponent(by.get()));
     let names_type = || op.leaf_type.as_deref().is_some_and(|name| matches!(key_type(name), Ok(Type::Json)));
     op.op == "merge"
-        || op.path.is_some() && (op.op == "push" || names_type() || op.leaf_type.is_none() && has_fraction())
+        || op.path.is_some() && (op.op == "push" || names_type() || op.leaf_type.is_none() && is_decimal())
+}
+
+fn has_fraction_or_exponent(text: &str) -> bool {
+    Decimal::parse(text.as_bytes())
+        .is_some_and(|number| number.whole().is_none() || text.contains(['e', 'E']))
 }
 
 /// Returns the fields that an operation takes beside its path.
