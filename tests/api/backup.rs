@@ -266,6 +266,8 @@ fn access_tokens_return_only_on_request_and_not_after_their_revocation_here() {
         let answer = new.request_as_admin("POST", "/v1/restore/token", &other.to_string()).unwrap();
         assert_eq!(answer.field("skipped"), cause);
     }
+    other["rights"]["rate"] = 0.into();
+    assert_eq!(new.request_as_admin("POST", "/v1/restore/token", &other.to_string()).unwrap().status, 400);
     summary(administer(&new, &["token", "revoke", "shop"]));
     assert!(administer(&new, &words).stderr.contains("its name was revoked in this cluster"));
     assert_eq!(status(&shop), 401);

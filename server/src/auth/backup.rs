@@ -4,7 +4,7 @@ use super::access::Access;
 use super::audit;
 use super::caller::{Caller, Right};
 use super::denial::Denial;
-use super::grant::{Grant, check_name};
+use super::grant::{Grant, check_name, check_rate};
 use super::table;
 use crate::line::raw;
 use meridian_api::backup::RestoredToken;
@@ -37,6 +37,7 @@ impl Access {
             |cause: String| Denial::new(Code::BodyInvalid, format!("not a token of a backup: {cause}"));
         let grant: Grant = serde_json::from_slice(stored).map_err(|error| invalid(error.to_string()))?;
         check_name(&grant.name)?;
+        check_rate(grant.rights.rate)?;
         let revocations =
             u32::try_from(grant.revocations).map_err(|_| invalid("invalid `revocations`".into()))?;
         let store = async {

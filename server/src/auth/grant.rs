@@ -132,6 +132,11 @@ pub fn check_name(name: &str) -> Result<(), Denial> {
     )
 }
 
+pub(super) fn check_rate(rate: Option<u32>) -> Result<(), Denial> {
+    let is_valid = rate.is_none_or(|rate| (1..=RATE_MAX).contains(&rate));
+    require(is_valid, "invalid rate: use 1 to 1000000 requests a second")
+}
+
 /// Checks the request for a token. Returns its rights, and its time to live in milliseconds.
 ///
 /// # Errors
@@ -144,8 +149,7 @@ pub fn check_new(new: &NewToken) -> Result<(Rights, Option<u64>), Denial> {
         Bucket::new(name).map_err(|error| Denial::new(Code::BucketInvalid, error.to_string()))?;
     }
     require(new.prefix.len() <= KEY_BYTES_MAX, "prefix too long: the limit is 4096 bytes")?;
-    let is_rate = |rate| (1..=RATE_MAX).contains(&rate);
-    require(new.rate.is_none_or(is_rate), "invalid rate: use 1 to 1000000 requests a second")?;
+    check_rate(new.rate)?;
     let ttl_ms = new.ttl.as_deref().map(|text| ttl::parse(text).unwrap_or_default().as_millis() as u64);
     let is_ttl = |ms| (1..=TTL_MS_MAX).contains(&ms);
     require(
