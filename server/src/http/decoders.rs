@@ -93,13 +93,13 @@ fn host(bytes: &[u8]) -> bool {
         guard::check_host(&parts).is_ok() && guard::check_origin(&parts, entrance, is_listed).is_ok();
     if accepted {
         let host = String::from_utf8_lossy(parts.headers[HOST].as_bytes()).to_ascii_lowercase();
-        let bare = match host.strip_prefix('[') {
-            Some(rest) => rest.split(']').next(),
-            None => host.split(':').next(),
+        let is_this_machine = |name: &str| {
+            let name = name.trim_matches(['[', ']']).trim_end_matches('.');
+            name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
         };
-        let is_loopback = |text: &str| text.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback());
-        let named = [bare.unwrap_or_default(), host.as_str()].into_iter().any(is_loopback);
-        assert!(named || host.contains("localhost"), "{host:?} is let in");
+        // A client may leave out the brackets, as in `::1:7480`. No DNS name looks like that.
+        let before_port = host.rsplit_once(':').map(|(name, _)| name);
+        assert!(is_this_machine(&host) || before_port.is_some_and(is_this_machine), "{host:?} is let in");
         let origin = parts.headers.get(ORIGIN);
         let allowed = ["https://example.org".to_owned(), format!("http://{host}"), format!("https://{host}")];
         let is_allowed = |origin: &HeaderValue| {
