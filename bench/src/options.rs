@@ -180,9 +180,12 @@ pub(crate) struct PeerOptions {
     #[arg(long, value_name = "FILE")]
     pub(crate) etcd: Option<PathBuf>,
     /// Number of keys of the larger node in the part `many-keys`.
-    #[arg(long, value_name = "N", default_value_t = 5_000_000)]
+    #[arg(long, value_name = "N", default_value_t = 10_000_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(100_000..=1_000_000_000))]
     pub(crate) many_keys: u64,
+    /// `--cache-bytes` of both nodes in that part, like 4GiB.
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) many_keys_cache: Option<String>,
     /// The parts to run.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "one-node,three-nodes,many-keys")]
     pub(crate) parts: Vec<Part>,

@@ -52,7 +52,9 @@ pub(crate) fn run(peers: &PeerOptions) -> anyhow::Result<()> {
         report.race(|directory| match part {
             Part::OneNode => one_node::run(options, directory, redis_path),
             Part::ThreeNodes => three_nodes::run(options, directory, etcd_path),
-            Part::ManyKeys => many_keys::run(options, directory, peers.many_keys),
+            Part::ManyKeys => {
+                many_keys::run(options, directory, peers.many_keys, peers.many_keys_cache.as_deref())
+            }
             Part::RedisPort => redis_port::one_node(peers, directory, redis_path),
             Part::RedisRegion => redis_port::region(options, directory, redis_path),
             Part::RedisTypes => redis_port::types(peers, directory, redis_path),

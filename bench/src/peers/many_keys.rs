@@ -22,10 +22,15 @@ const BATCH_KEYS: u64 = 500;
 const WRITERS: u64 = 2;
 
 /// Measures reads and writes of random keys, right after they were written.
-pub(super) fn run(options: &CeilingOptions, directory: &Path, keys: u64) -> anyhow::Result<Vec<Standing>> {
+pub(super) fn run(
+    options: &CeilingOptions,
+    directory: &Path,
+    keys: u64,
+    cache: Option<&str>,
+) -> anyhow::Result<Vec<Standing>> {
     let start = |keys: u64| -> anyhow::Result<_> {
         eprintln!("Writing {keys} keys");
-        let node = servers::node(&options.bin, &directory.join(keys.to_string()))?;
+        let node = servers::node_with_cache(&options.bin, &directory.join(keys.to_string()), cache)?;
         let run = RunOptions { keys, ..options.run(&[node.address()], Workload::Get) };
         fill(&node, &run).context("cannot write the keys")?;
         Ok((node, run))

@@ -28,6 +28,16 @@ pub(crate) fn node(binary: &Path, directory: &Path) -> anyhow::Result<NodeProces
     single(settings(binary, directory))
 }
 
+/// Starts a single node with a cache of this size, or of the default one.
+pub(crate) fn node_with_cache(
+    binary: &Path,
+    directory: &Path,
+    size: Option<&str>,
+) -> anyhow::Result<NodeProcess> {
+    let option = size.map(|size| format!("--cache-bytes={size}"));
+    single(settings(binary, directory).options(option.as_deref().as_slice()))
+}
+
 /// Starts a single node, and waits until it serves the Redis protocol.
 pub(crate) fn redis_node(binary: &Path, directory: &Path) -> anyhow::Result<NodeProcess> {
     single(settings(binary, directory).redis()).inspect(|node| drop(node.redis_client()))
