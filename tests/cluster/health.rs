@@ -64,7 +64,7 @@ fn a_node_behind_one_cut_link_is_not_taken_for_gone() {
     cluster.cut(0, &[1]).unwrap();
     reports(&cluster.nodes[0], "problems", "connected to it: check the network between this node and n2");
     cluster.nodes[1].kill().unwrap();
-    reports(&cluster.nodes[0], "problems", " s: start it again or check the network");
+    reports(&cluster.nodes[0], "problems", " s): start it again or check the network");
 }
 
 #[test]
