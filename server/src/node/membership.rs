@@ -101,6 +101,18 @@ impl Membership {
         self.map.load_full()
     }
 
+    /// Repeats a function that looks at the map several times, until it has seen a single map.
+    /// Otherwise it could find a shard that moves neither at its new holder nor at its old one.
+    pub(crate) fn with_one_map<T>(&self, look: impl Fn() -> T) -> T {
+        loop {
+            let before = self.map.load();
+            let seen = look();
+            if before.as_ref().map(Arc::as_ptr) == self.map.load().as_ref().map(Arc::as_ptr) {
+                return seen;
+            }
+        }
+    }
+
     /// Returns the place of this node in its cluster, at the last tick.
     pub fn standing(&self) -> Standing {
         **self.standing.load()

@@ -183,21 +183,21 @@ impl Service {
         shard: ShardId,
         can_be_kept: bool,
     ) -> Option<Vec<DataNode>> {
-        if self.serves(shard) {
-            return None;
-        }
         let holders = |mut nodes: Vec<DataNode>| {
             nodes.retain(|node| self.can_ask(node, shard));
             self.allowed(options, nodes)
         };
-        let mut nodes = holders(self.data_nodes());
+        let others = |nodes: &dyn Fn() -> Vec<DataNode>| {
+            self.node.membership().with_one_map(|| (!self.serves(shard)).then(|| holders(nodes())))
+        };
+        let mut nodes = others(&|| self.data_nodes())?;
         while nodes.is_empty() && self.state.has_just_started() {
             sleep(CONNECTION_CHECK_INTERVAL).await;
-            nodes = holders(self.data_nodes());
+            nodes = others(&|| self.data_nodes())?;
         }
         // A call is forwarded only once.
         if nodes.is_empty() && !matches!(caller, Caller::Peer) {
-            nodes = holders(self.peers.indirect_nodes());
+            nodes = others(&|| [self.data_nodes(), self.peers.indirect_nodes()].concat())?;
         }
         if nodes.is_empty() && can_be_kept { self.forwards().then(|| self.data_nodes()) } else { Some(nodes) }
     }
