@@ -330,3 +330,43 @@ impl Membership {
         &self.waits
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::coordinator::{Lineage, QueueRules};
+    use meridian_core::id::OriginId;
+
+    fn map(epoch: u64) -> ClusterMap {
+        ClusterMap {
+            lineage: Lineage { founded_ms: 1, founder: OriginId(1), recoveries: 0, recoverer: OriginId(1) },
+            epoch,
+            rank: 0,
+            members: BTreeMap::new(),
+            removed: BTreeMap::new(),
+            removed_ms: 0,
+            departed: BTreeSet::new(),
+            members_since: 1,
+            placement: None,
+            placements: BTreeMap::new(),
+            store: None,
+            replaces: BTreeSet::new(),
+            leaders: Vec::new(),
+            queues: QueueRules::default(),
+        }
+    }
+
+    #[test]
+    fn two_looks_see_the_same_map_although_new_ones_arrive_between_them() {
+        let membership = Membership::default();
+        let epoch = || membership.map().map_or(0, |map| map.epoch);
+        let seen = membership.with_one_map(|| {
+            let first = epoch();
+            if first < 3 {
+                membership.set_map(map(first + 1));
+            }
+            (first, epoch())
+        });
+        assert_eq!(seen, (3, 3));
+    }
+}
