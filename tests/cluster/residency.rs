@@ -366,6 +366,28 @@ fn weights_divide_a_placement_and_a_removal_says_how_to_undo_it() -> Result<()> 
 }
 
 #[test]
+fn a_slow_move_loses_nothing_while_the_disks_of_its_sources_are_replaced() -> Result<()> {
+    let scratch = Scratch::new("residency-replaced");
+    let options = ["--shards=8", "--move-bytes-per-second=20000"];
+    let mut cluster =
+        Cluster::build(scratch.path()).regions(&["de", "fr", "us"]).options(&options).start()?;
+    cluster.wait_healthy()?;
+    commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
+    let (keys, value) = ((0..100).map(|key| format!("/v1/kv/users@eu/{key}")), "x".repeat(50_000));
+    for key in keys.clone() {
+        eventually(|| cluster.request(0, "PUT", &format!("{key}?consistency=all"), &value))?;
+    }
+    cluster.nodes[0].command("plan/commit?placement=eu&copies=fr=1,us=1")?;
+    for at in [0, 1, 0, 1] {
+        conditions::replace_disk(&mut cluster.nodes[at])?;
+        for key in keys.clone() {
+            assert_eq!(cluster.request(2, "GET", &key, "")?.body.len(), value.len());
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn timed_every_request_is_answered_while_all_holders_change() -> Result<()> {
     let scratch = Scratch::alone("residency-reroutes");
     let cluster = start(&scratch, &["us", "de", "fr"])?;

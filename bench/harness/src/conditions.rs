@@ -81,12 +81,17 @@ pub fn restart_in_turn(cluster: &mut Cluster) -> Result<()> {
 /// # Errors
 /// Those of [`restart_in_turn`].
 pub fn replace_disks(cluster: &mut Cluster) -> Result<()> {
-    for node in &mut cluster.nodes {
-        stop(node)?;
-        fs::remove_dir_all(node.data())?;
-        node.restart()?;
-    }
-    Ok(())
+    cluster.nodes.iter_mut().try_for_each(replace_disk)
+}
+
+/// Like [`replace_disks`], for one node.
+///
+/// # Errors
+/// Those of [`restart_in_turn`].
+pub fn replace_disk(node: &mut NodeProcess) -> Result<()> {
+    stop(node)?;
+    fs::remove_dir_all(node.data())?;
+    node.restart()
 }
 
 /// Makes a backup, calls `meanwhile`, and then loses all nodes with their disks. Restores the

@@ -53,8 +53,7 @@ impl Completeness<'_> {
             return true;
         }
         let (voters, half) = self.membership.voters_of(shard);
-        let is_included =
-            |peer: &PolledPeer| peer.freshness.covered_ms_of(shard) > Some(self.shards[shard].learned_ms);
+        let is_included = |peer: &PolledPeer| peer.is_covered(shard, self.shards[shard].learned_ms);
         let is_covered = |holder: &&NodeId| self.has_covered(**holder, shard);
         let holders = self.membership.holders(shard).unwrap_or_default();
         let covered: Vec<&NodeId> = holders.iter().filter(is_covered).collect();
@@ -81,9 +80,8 @@ impl Completeness<'_> {
     /// True if a replica has everything that a peer had when both knew the present holders.
     pub(crate) fn has_covered(&self, peer: NodeId, shard: ShardId) -> bool {
         self.polls.peers.get(&peer).is_some_and(|peer| {
-            let covered_ms = peer.freshness.covered_ms_of(shard);
             peer.epoch >= self.membership.holders_since(shard)
-                && covered_ms > Some(self.shards[shard].learned_ms)
+                && peer.is_covered(shard, self.shards[shard].learned_ms)
         })
     }
 

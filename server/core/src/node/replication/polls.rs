@@ -79,6 +79,8 @@ pub(crate) struct PolledPeer {
     pub(crate) epoch: u64,
     /// True if the peer's disk once had everything that the cluster had acknowledged.
     pub(crate) is_intact: bool,
+    /// The time of the last regular poll that it has answered without that, in milliseconds.
+    filling_ms: Option<u64>,
     pub(crate) key_times: KeyTimes,
     pub(crate) freshness: PeerFreshness,
     /// The shortest time from a poll to its report on this connection, in milliseconds.
@@ -88,6 +90,12 @@ pub(crate) struct PolledPeer {
 }
 
 impl PolledPeer {
+    /// True if this node has everything of a shard that the peer had at some time after `after_ms`.
+    /// Once the peer's disk is intact, the little that it had while it filled is not enough.
+    pub(crate) fn is_covered(&self, shard: ShardId, after_ms: u64) -> bool {
+        self.freshness.covered_ms_of(shard) > self.filling_ms.filter(|_| self.is_intact).max(Some(after_ms))
+    }
+
     /// True if a report goes on from the last one, or replaces it: a poll that was sent before that
     /// one arrived asks for some of its changes again.
     fn is_news(&self, report: &Report) -> bool {
@@ -246,6 +254,18 @@ impl Polls {
         };
         freshness.lacking = freshness.lagging.keys().map(lacking).sum();
         self.has_news = true;
+    }
+
+    /// Takes note that a peer may have learned of new holders since its report of `epoch_before`.
+    /// Until then it confirmed writes for the former ones, so its earlier reports prove nothing.
+    fn doubt_earlier_reports(&mut self, peer: NodeId, epoch_before: u64, shards: &Shards) {
+        let Some(PolledPeer { freshness, epoch, .. }) = self.peers.get_mut(&peer) else { return };
+        for (shard, covered_ms) in &mut freshness.lagging {
+            let Shard { holders_since, learned_ms, .. } = shards[*shard];
+            if epoch_before < holders_since && holders_since <= *epoch {
+                *covered_ms = (*covered_ms).min(Some(learned_ms));
+            }
+        }
     }
 
     /// Counts the deltas of a shard that no other holder has reported.
@@ -417,7 +437,9 @@ impl Node {
     ) -> Result<(), StorageError> {
         report.replicas.retain(|replica| self.holds(replica.shard));
         let Some(polled) = self.polls.peers.get_mut(&from) else { return Ok(()) };
+        let epoch_before = polled.epoch;
         (polled.changes, polled.epoch) = (report.changes, report.epoch);
+        polled.filling_ms = polled.filling_ms.max((!report.is_intact).then_some(report.id.sent_ms));
         let round_trip_ms = now.mono_ms.saturating_sub(report.id.sent_ms);
         (polled.freshness.round_trip_ms, polled.unanswered_ms) = (round_trip_ms, None);
         polled.round_trip_ms_min = Some(round_trip_ms.min(polled.round_trip_ms_min.unwrap_or(u64::MAX)));
@@ -448,6 +470,7 @@ impl Node {
         }
         self.pull_from_all(now);
         self.polls.end_lags(from, &self.shards);
+        self.polls.doubt_earlier_reports(from, epoch_before, &self.shards);
         self.coordinate(|coordinator| coordinator.measured(from, round_trip_ms));
         self.become_complete();
         if is_first {
