@@ -1,10 +1,12 @@
 //! The holders of a shard: members that lose their disks, and shards that move.
 
+use crate::outsiders;
+use crate::queue_homes::pass;
 use meridian_core::codec::Encode;
 use meridian_core::coordinator::{CoordinatorConfig, Copies, Holders, NextHolders, Placement};
 use meridian_core::id::{OriginId, RequestId};
 use meridian_core::message::{Message, PollId, PollScope};
-use meridian_core::node::{Condition, Config, Input, Members, Node, Now, Operation, Output, Wait};
+use meridian_core::node::{Condition, Config, Input, Members, Node, Now, Operation, Output, Room, Wait};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::Write;
 use meridian_core::storage::{MemStorage, Storage};
@@ -182,6 +184,55 @@ fn tell(lab: &mut Lab, at: usize, holders: Holders) {
         at,
         Input::Members(Members { placement, ..Members::everywhere(node_id(at), [node_id(1 - at)]) }),
     );
+}
+
+/// N1 has lost its disk, or has not heard of the move. It gets a write, and then counts.
+#[test]
+fn a_next_holder_needs_what_the_present_one_has_when_that_counts() {
+    let is_complete_after = |lab: &mut Lab, standing: (bool, u64), gets_deltas: bool| {
+        for _ in 0..30 {
+            lab.tick_all(1_000);
+            lab.carry(N2, N1);
+            for (_, bytes) in lab.take_messages(N2) {
+                let mut message = Message::from_bytes(&bytes).unwrap();
+                if let Message::Report(report) = &mut message {
+                    (report.is_intact, report.epoch) = standing;
+                } else if !gets_deltas {
+                    continue;
+                }
+                lab.step(N2, Input::Message { from: node_id(N1), message });
+            }
+        }
+        let id = PollId { run: OriginId(1), number: 1, sent_ms: 0 };
+        let message = Message::Poll { id, scope: PollScope::Shards(vec![SHARD]) };
+        lab.step(N2, Input::Message { from: node_id(N1), message });
+        lab.take_messages(N1).iter().any(|(_, bytes)| {
+            matches!(Message::from_bytes(bytes), Ok(Message::Report(it)) if it.id == id && !it.replicas.is_empty())
+        })
+    };
+    let seen = [(false, 2), (true, 1)].map(|before| {
+        let mut lab = Lab::new(2);
+        let next = NextHolders { nodes: [node_id(N2)].into(), ..NextHolders::default() };
+        place(&mut lab, &Holders { next: Some(next), ..held_by(&[N1], 2) });
+        is_complete_after(&mut lab, before, true);
+        lab.write(N1, "k", put("ada"));
+        [false, true].map(|gets_deltas| is_complete_after(&mut lab, (true, 2), gets_deltas))
+    });
+    assert_eq!(seen, [[false, true]; 2]);
+}
+
+#[test]
+fn an_empty_shard_does_not_move_onto_a_full_disk() {
+    let lab = &mut outsiders::cluster(2);
+    let without = |at| Copies { weights: [(node_id(at), 0)].into(), ..Copies::anywhere(1) };
+    let serving = |lab: &Lab| [N1, N2].map(|at| lab.members[at].node.serves(SHARD));
+    outsiders::place(lab, N1, without(N2));
+    lab.step(N2, Input::Room(Room::Low));
+    outsiders::place(lab, N1, without(N1));
+    assert_eq!(serving(lab), [true, false]);
+    lab.step(N2, Input::Room(Room::Enough));
+    pass(lab, 60_000, &[]);
+    assert_eq!(serving(lab), [false, true]);
 }
 
 #[test]

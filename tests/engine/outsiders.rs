@@ -14,7 +14,7 @@ use meridian_core::storage::MemStorage;
 use meridian_tests::lab::{Lab, SHARD, config, increment, node_id, put};
 
 /// Returns nodes with coordinators that have formed a cluster.
-fn cluster(count: usize) -> Lab {
+pub(crate) fn cluster(count: usize) -> Lab {
     let mut lab = Lab::new(count);
     (0..count).for_each(|at| start_empty(&mut lab, at));
     (0..count).for_each(|at| lab.meet(at));
@@ -41,7 +41,7 @@ fn cut_off(lab: &mut Lab, at: usize) {
 }
 
 /// Commits a plan at a node. Returns the epoch since which the shard has its holders.
-fn place(lab: &mut Lab, at: usize, copies: Copies) -> u64 {
+pub(crate) fn place(lab: &mut Lab, at: usize, copies: Copies) -> u64 {
     let command = ClusterCommand::Place { copies, shards: config().shards, if_epoch: 1_000 };
     lab.step(at, Input::Command { id: RequestId(1), command });
     pass(lab, 20_000, &[]);

@@ -15,7 +15,7 @@
 
 use crate::id::{OriginId, ShardId};
 use crate::message::Message;
-use crate::node::{Node, Now};
+use crate::node::{Node, Now, Room};
 use crate::planted::Bug;
 use crate::replica::Draft;
 use crate::storage::{Disk, StorageError};
@@ -50,7 +50,9 @@ impl Node {
         self.coordinate(|coordinator| over.into_iter().for_each(|shard| coordinator.end_new_copy(shard)));
         let is_filled = |shard: &ShardId| {
             let completeness = self.completeness();
+            // A full disk has all of an empty shard, but would refuse its writes.
             self.membership.is_awaited(*shard)
+                && (self.room == Room::Enough || !self.membership.moves_here(*shard))
                 && completeness.is_complete_in_region(*shard)
                 && completeness.has_intact_holder(*shard)
         };
