@@ -1,8 +1,10 @@
 //! The wait of a node after its start. The simulator compares its end with what the peers have.
 
 use crate::strong::{Nodes, config};
-use meridian_core::id::{NodeId, OriginId};
-use meridian_core::node::{Input, Node};
+use meridian_core::id::{NodeId, OriginId, ShardId};
+use meridian_core::message::Message;
+use meridian_core::node::{Input, Lack, Node};
+use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::strong::StrongLimits;
 
 /// The node that has started.
@@ -34,6 +36,30 @@ fn a_node_does_not_wait_for_silent_peers() {
     assert!(!is_ready(&nodes));
     nodes.pass(1_000);
     assert!(is_ready(&nodes));
+}
+
+#[test]
+fn a_node_waits_until_it_can_support_a_home_or_a_candidate() {
+    for is_home in [true, false] {
+        let mut nodes = just_started();
+        nodes.silent = None;
+        let request = PromiseRequest {
+            run: OriginId(1),
+            asked_ms: nodes.now_ms,
+            holders_since: 0,
+            majority_since: 0,
+            deltas: 0,
+            is_home,
+            lacks_room: false,
+        };
+        let message =
+            Message::Promise(PromiseMessage { shard: ShardId(0), request, content: PromiseContent::Ask });
+        nodes.give(STARTED, Input::Message { from: NodeId(0), message });
+        nodes.pass(1_500);
+        assert_eq!(nodes.nodes[STARTED].0.lack(), Some(Lack::Promises), "a home: {is_home}");
+        nodes.pass(2_000);
+        assert!(is_ready(&nodes));
+    }
 }
 
 #[test]

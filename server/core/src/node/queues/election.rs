@@ -36,6 +36,8 @@ pub(super) struct HomeElection {
     rests_until_ms: u64,
     /// The home that a peer has named, and the time until which that counts.
     named: Option<(NodeId, u64)>,
+    /// The time until which a peer's last claim counts, in milliseconds.
+    claimed_until_ms: u64,
     /// The last tenure that has ended.
     ended: Tenure,
     /// The state that the shell knows.
@@ -52,6 +54,7 @@ impl HomeElection {
             wanted_until_ms: 0,
             rests_until_ms: 0,
             named: None,
+            claimed_until_ms: 0,
             ended,
             told,
         }
@@ -70,9 +73,10 @@ impl HomeElection {
         self.claim.is_some() || self.promiser.given(now_ms).is_some_and(|given| given.request.lacks_room)
     }
 
-    /// True if the shard has a home, and this node would not yet support the next one.
+    /// True if the shard has or gets a home, and this node would not yet support the next one.
     pub(super) fn holds_back(&self, now_ms: u64) -> bool {
-        self.named.is_some_and(|(_, until_ms)| now_ms < until_ms) && self.promiser.is_quiet(now_ms)
+        let until_ms = self.named.map_or(0, |(_, until_ms)| until_ms).max(self.claimed_until_ms);
+        now_ms < until_ms && self.promiser.is_quiet(now_ms)
     }
 
     /// Begins, renews or ends the claim, if that is due.
@@ -136,6 +140,7 @@ impl HomeElection {
                 if is_better && self.claim.as_ref().is_some_and(|claim| !claim.is_home()) {
                     self.end_claim(facts, None, outputs);
                 }
+                self.claimed_until_ms = now_ms + TENURE_MS;
                 if request.is_home {
                     self.named = Some((from, now_ms + TENURE_MS));
                 }
