@@ -422,6 +422,15 @@ test("a node that lacks a placement is left", async (context) => {
   await fails(client.bucket("users@ch").get("n"), "placement_unknown");
 });
 
+test("a node with a full disk is left", async (context) => {
+  const [http, peer] = [20, 22].map((offset) => `127.0.0.1:${PORT + offset}`);
+  const words = `start --data-dir n1 --http ${http} --peer ${peer} --disk-reserve-bytes ${9e18}`;
+  const full = `http://${http}`;
+  await ownNodes(context).start([BINARY, ...words.split(" ")], full);
+  await fails(at(full).bucket("full").increment("n"), "disk_full");
+  await same(at(full, SHARED[0]).bucket("full").increment("n"), 1);
+});
+
 test("TLS and a token are checked at once", async (context) => {
   const nodes = ownNodes(context);
   nodes.run("tls init --dir ca");

@@ -360,6 +360,15 @@ class Faults(Base):
         with self.fails("placement_unknown"):
             client.bucket("users@ch").get("n")
 
+    def test_a_node_with_a_full_disk_is_left(self):
+        http, peer = (f"127.0.0.1:{PORT + offset}" for offset in (20, 22))
+        words = f"start --data-dir n1 --http {http} --peer {peer} --disk-reserve-bytes {2**62}"
+        full = f"http://{http}"
+        self.nodes().start([BINARY, *words.split()], full)
+        with self.fails("disk_full"):
+            self.connect([full]).bucket("full").increment(self.id())
+        self.assertEqual(self.connect([full, SHARED[0]]).bucket("full").increment(self.id()), 1)
+
     def test_increments_a_watch_and_a_lock_survive_a_killed_node(self):
         nodes = self.nodes()
         endpoints = nodes.dev(PORT + 10)

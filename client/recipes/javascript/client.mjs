@@ -253,8 +253,8 @@ export class Failover {
    * @returns {number} The time to wait before the next try.
    */
   after(endpoint, error) {
-    if (isUntrusted(error) || error.code === "placement_unknown") {
-      // Waiting does not help, but another node may have a valid certificate or a newer map.
+    if (isUntrusted(error) || ["placement_unknown", "disk_full"].includes(error.code)) {
+      // Waiting does not help, but another node may be trusted, or have a newer map or room.
       error.temporary = this.#unfit.add(endpoint).size < this.#client.endpoints.length;
     }
     return this.#client.failOver(endpoint, error, ++this.#failures);

@@ -247,8 +247,8 @@ class Failover:
         """Returns the seconds before the next try. The error is final if no node is fit."""
         cause = error.__cause__
         is_untrusted = isinstance(cause, ssl.SSLError) and cause.reason in TLS_REFUSALS
-        if is_untrusted or error.code == "placement_unknown":
-            # Waiting does not help, but another node may have a valid certificate or a newer map.
+        if is_untrusted or error.code in ("placement_unknown", "disk_full"):
+            # Waiting does not help, but another node may be trusted, or have a newer map or room.
             self.unfit.add(endpoint)
             error.temporary = len(self.unfit) < len(self.client.endpoints)
         self.failures += 1
