@@ -210,15 +210,24 @@ fn a_next_holder_needs_what_the_present_one_has_when_that_counts() {
             matches!(Message::from_bytes(bytes), Ok(Message::Report(it)) if it.id == id && !it.replicas.is_empty())
         })
     };
-    let seen = [(false, 2), (true, 1)].map(|before| {
+    let moving = || {
         let mut lab = Lab::new(2);
         let next = NextHolders { nodes: [node_id(N2)].into(), ..NextHolders::default() };
         place(&mut lab, &Holders { next: Some(next), ..held_by(&[N1], 2) });
+        lab
+    };
+    let seen = [(false, 2), (true, 1)].map(|before| {
+        let mut lab = moving();
         is_complete_after(&mut lab, before, true);
         lab.write(N1, "k", put("ada"));
         [false, true].map(|gets_deltas| is_complete_after(&mut lab, (true, 2), gets_deltas))
     });
     assert_eq!(seen, [[false, true]; 2]);
+
+    let mut lab = moving();
+    assert!(is_complete_after(&mut lab, (false, 2), true), "nobody has more");
+    lab.step(N2, Input::PeerDown(node_id(N1)));
+    assert!(!is_complete_after(&mut lab, (false, 2), true), "n1 may have more by now");
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod readiness;
 mod regions;
 mod rehearsal;
 mod repair;
+mod replaced_disks;
 mod retries;
 mod scripts;
 mod sessions;

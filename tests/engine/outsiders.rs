@@ -15,7 +15,11 @@ use meridian_tests::lab::{Lab, SHARD, config, increment, node_id, put};
 
 /// Returns nodes with coordinators that have formed a cluster.
 pub(crate) fn cluster(count: usize) -> Lab {
-    let mut lab = Lab::new(count);
+    cluster_with(count, config())
+}
+
+pub(crate) fn cluster_with(count: usize, config: Config) -> Lab {
+    let mut lab = Lab::with(count, config);
     (0..count).for_each(|at| start_empty(&mut lab, at));
     (0..count).for_each(|at| lab.meet(at));
     pass(&mut lab, 20_000, &[]);
@@ -23,17 +27,17 @@ pub(crate) fn cluster(count: usize) -> Lab {
 }
 
 /// Starts a node on a new disk, without connections.
-fn start_empty(lab: &mut Lab, at: usize) {
+pub(crate) fn start_empty(lab: &mut Lab, at: usize) {
     let origin = lab.fresh_origin();
     let (node, started_ms) = (node_id(at), lab.now_ms + at as u64);
     let own = CoordinatorConfig { node, disk: origin.0, started_ms, ..CoordinatorConfig::default() };
     let member = &mut lab.members[at];
     member.disk = MemStorage::default();
-    member.node = Node::open(Config { coordinator: Some(own), ..config() }, &member.disk, origin)
+    member.node = Node::open(Config { coordinator: Some(own), ..lab.config.clone() }, &member.disk, origin)
         .expect("an empty disk");
 }
 
-fn cut_off(lab: &mut Lab, at: usize) {
+pub(crate) fn cut_off(lab: &mut Lab, at: usize) {
     for peer in (0..lab.members.len()).filter(|peer| *peer != at) {
         lab.step(at, Input::PeerDown(node_id(peer)));
         lab.step(peer, Input::PeerDown(node_id(at)));

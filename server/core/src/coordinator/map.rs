@@ -327,6 +327,13 @@ impl ClusterMap {
         }
         let has_moved = known.is_some_and(|known| known.site.region != member.site.region);
         let holds_no_more = member.role == Role::Gateway;
+        if known.is_some_and(|known| known.voter_id != member.voter_id) {
+            // Another disk lacks what had moved to the node.
+            let placements = self.placement.iter_mut().chain(self.placements.values_mut());
+            for next in placements.flat_map(|it| &mut it.shards).filter_map(|it| it.next.as_mut()) {
+                next.filled.remove(&node);
+            }
+        }
         self.members.insert(node, member);
         self.departed.remove(&node);
         if holds_no_more {

@@ -79,6 +79,10 @@ impl Completeness<'_> {
 
     /// True if a replica has everything that a peer had when both knew the present holders.
     pub(crate) fn has_covered(&self, peer: NodeId, shard: ShardId) -> bool {
+        // A disk that was filling may have got much more since the connection ended.
+        if !self.polls.is_intact(peer) && !self.membership.is_connected(peer) {
+            return false;
+        }
         self.polls.peers.get(&peer).is_some_and(|peer| {
             peer.epoch >= self.membership.holders_since(shard)
                 && peer.is_covered(shard, self.shards[shard].learned_ms)
