@@ -31,6 +31,8 @@ fn a_cluster_is_not_healthy_until_its_missing_copies_exist() {
 
     cluster.nodes[3].kill().unwrap();
     let [n1, n2, ..] = &mut cluster.nodes[..] else { panic!("four nodes") };
+    let plan = n1.command("plan?copies=2").unwrap().text();
+    assert!(plan.contains("until n4 answers, new holders sell nothing"), "{plan}");
     n1.command("members/n4/remove").unwrap();
     reports(n1, "problems", "[\"there are fewer than 3 copies of");
     reports(n1, "problems", "the missing ones are being made, for about");

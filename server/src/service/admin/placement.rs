@@ -102,6 +102,9 @@ impl Service {
             )
         });
         warnings.extend(warning);
+        warnings.extend(plan.nodes.iter().filter(|node| next.is_some() && !node.answers).map(|node| {
+            format!("until {} answers, new holders sell nothing from bounded counters", node.name)
+        }));
         Ok(PlanReply { plan, warnings })
     }
 
