@@ -368,7 +368,7 @@ fn weights_divide_a_placement_and_a_removal_says_how_to_undo_it() -> Result<()> 
 #[test]
 fn a_slow_move_loses_nothing_while_the_disks_of_its_sources_are_replaced() -> Result<()> {
     let scratch = Scratch::new("residency-replaced");
-    let options = ["--shards=8", "--move-bytes-per-second=20000"];
+    let options = ["--shards=8", "--move-bytes-per-second=20000", "--repair-bytes-per-second=2000000"];
     let mut cluster =
         Cluster::build(scratch.path()).regions(&["de", "fr", "us"]).options(&options).start()?;
     cluster.wait_healthy()?;
