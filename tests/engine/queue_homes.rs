@@ -122,6 +122,17 @@ fn a_home_that_stops_or_is_slow_confirms_its_writes_and_hands_over_at_once() {
 }
 
 #[test]
+fn a_second_hand_over_is_as_fast_as_the_first() {
+    let lab = &mut with_home(3, None);
+    pass(lab, 1_000, &[]);
+    for (home, ms) in [(0, 700), (1, 200)] {
+        lab.step(home, Input::Retire);
+        pass(lab, ms, &[]);
+        assert_eq!(homes(lab), [home + 1]);
+    }
+}
+
+#[test]
 fn a_database_without_clients_has_no_home() {
     let lab = &mut with_home(3, None);
     pass(lab, 61_000, &[]);

@@ -251,6 +251,8 @@ impl HomeElection {
     /// Lets the node that a home has named follow it.
     fn follow(&mut self, facts: &HolderFacts<'_>, successor: Option<NodeId>) {
         if successor == Some(facts.own) {
+            // It may still rest for the last successor. A claim must be later than its last one.
+            self.rests_until_ms = self.rests_until_ms.min(facts.now_ms + 1);
             self.want(facts.now_ms);
         } else if let Some(successor) = successor {
             self.rests_until_ms = self.rests_until_ms.max(facts.now_ms + SUCCESSION_MS);
