@@ -29,6 +29,7 @@ mod maintenance;
 mod members;
 mod monitoring;
 mod placement;
+mod placement_moves;
 mod recipes;
 #[path = "../released/main.rs"]
 mod released;

@@ -8,11 +8,10 @@ use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, copy_directory
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
 /// Starts a node in each of these regions.
-fn start(scratch: &Scratch, regions: &[&str]) -> Result<Cluster> {
+pub(crate) fn start(scratch: &Scratch, regions: &[&str]) -> Result<Cluster> {
     let cluster =
         Cluster::build(scratch.path()).regions(regions).faults().options(&["--shards=8"]).start()?;
     cluster.wait_healthy()?;
@@ -21,7 +20,7 @@ fn start(scratch: &Scratch, regions: &[&str]) -> Result<Cluster> {
 }
 
 /// Runs `meridian cluster commit` for `eu`.
-fn commit(node: &NodeProcess, options: &str) -> Result<String> {
+pub(crate) fn commit(node: &NodeProcess, options: &str) -> Result<String> {
     let command = node
         .cli(&["cluster", "commit", "--yes", "--placement", "eu"])
         .words(options)
@@ -40,7 +39,7 @@ fn put(node: &NodeProcess, name: &str) -> Result<Answer> {
     node.request("PUT", &format!("/v1/kv/{name}"), &[], b"Ada")
 }
 
-fn fill(cluster: &Cluster, at: usize) -> Result<()> {
+pub(crate) fn fill(cluster: &Cluster, at: usize) -> Result<()> {
     let write = |key| eventually(|| cluster.request(at, "PUT", &format!("/v1/kv/users@eu/{key}"), "Ada"));
     (0..100).try_for_each(|key| write(key).map(drop))
 }
@@ -363,54 +362,6 @@ fn weights_divide_a_placement_and_a_removal_says_how_to_undo_it() -> Result<()> 
     let removal = node.command("members/n3/remove")?.text();
     assert!(removal.contains(", then `meridian cluster commit --placement eu`"), "{removal}");
     wait_for_keys(node, "users@eu", 100)
-}
-
-#[test]
-fn a_slow_move_loses_nothing_while_the_disks_of_its_sources_are_replaced() -> Result<()> {
-    let scratch = Scratch::new("residency-replaced");
-    let options = ["--shards=8", "--move-bytes-per-second=20000", "--repair-bytes-per-second=2000000"];
-    let mut cluster =
-        Cluster::build(scratch.path()).regions(&["de", "fr", "us"]).options(&options).start()?;
-    cluster.wait_healthy()?;
-    commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
-    let (keys, value) = ((0..100).map(|key| format!("/v1/kv/users@eu/{key}")), "x".repeat(50_000));
-    for key in keys.clone() {
-        eventually(|| cluster.request(0, "PUT", &format!("{key}?consistency=all"), &value))?;
-    }
-    cluster.nodes[0].command("plan/commit?placement=eu&copies=fr=1,us=1")?;
-    for at in [0, 1, 0, 1] {
-        conditions::replace_disk(&mut cluster.nodes[at])?;
-        for key in keys.clone() {
-            assert_eq!(cluster.request(2, "GET", &key, "")?.body.len(), value.len());
-        }
-    }
-    Ok(())
-}
-
-#[test]
-fn timed_every_request_is_answered_while_all_holders_change() -> Result<()> {
-    let scratch = Scratch::alone("residency-reroutes");
-    let cluster = start(&scratch, &["us", "de", "fr"])?;
-    commit(&cluster.nodes[0], "--copies de=1")?;
-    fill(&cluster, 0)?;
-    let (cluster, is_moving) = (&cluster, &AtomicBool::new(true));
-    let ask = |at: usize, method: &str, is_listing: bool| {
-        for key in (0..100).cycle().take_while(|_| is_moving.load(Ordering::Relaxed)) {
-            let path =
-                if is_listing { "/v1/kv/users@eu?limit=1".into() } else { format!("/v1/kv/users@eu/{key}") };
-            cluster.request(at, method, &path, "")?;
-        }
-        anyhow::Ok(())
-    };
-    thread::scope(|scope| {
-        let clients = [(0, "GET", true), (1, "GET", false), (2, "PUT", false)]
-            .map(|(at, method, is_listing)| scope.spawn(move || ask(at, method, is_listing)));
-        let moved = ["fr", "us", "de"]
-            .into_iter()
-            .try_for_each(|region| commit(&cluster.nodes[0], &format!("--copies {region}=1")).map(drop));
-        is_moving.store(false, Ordering::Relaxed);
-        clients.into_iter().try_for_each(|client| client.join().expect("it does not panic")).and(moved)
-    })
 }
 
 #[test]

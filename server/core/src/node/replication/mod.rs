@@ -4,6 +4,7 @@ pub(super) mod freshness;
 pub(super) mod window;
 pub(super) mod catch_up;
 pub(super) mod pulls;
+pub(super) mod polled_peer;
 pub(super) mod polls;
 pub(super) mod relay;
 pub(super) mod messages;
