@@ -135,20 +135,29 @@ impl Simulation {
     /// may be lost. So may those that only former holders have: they delete what the lost disk had
     /// confirmed.
     pub(super) fn excuse(&mut self, cause: Cause, confirmed: &ShardTable<DurableVector>) {
-        let Simulation { machines, writes_by_delta, excused, history, now_us, .. } = self;
+        let Simulation { machines, writes_by_delta, excused, left_to_damaged, history, now_us, .. } = self;
         for ((shard, origin), writes_by_delta) in writes_by_delta {
             let durable = |machine: &Machine| machine.durable[*shard].at(*origin);
             let holders = machines.iter().filter(|machine| machine.node.holds(*shard));
             let held = holders.map(durable).max().unwrap_or(0);
             let on_disks = machines.iter().map(durable).max().unwrap_or(0);
-            let confirmed =
-                confirmed.get(*shard).map_or(0, |vector| vector.at(*origin)).clamp(held, on_disks);
+            let had = confirmed.get(*shard).map_or(0, |vector| vector.at(*origin));
+            let left = left_to_damaged.entry((*shard, *origin)).or_default();
+            let keepers = || machines.iter().filter(|it| it.node.holds(*shard) && durable(it) > 0);
+            let is_damaged = |it: &Machine| it.is_out_of_service(*shard) || it.damage.is_in_cells(&it.disk);
+            if cause == Cause::Replaced && keepers().all(is_damaged) {
+                *left = (*left).max(had.min(held));
+            }
+            let confirmed = had.clamp(held, on_disks);
             let lost = writes_by_delta.split_off(&(on_disks + 1));
             let mut unconfirmed = writes_by_delta.split_off(&(confirmed + 1));
             let moved = writes_by_delta.split_off(&(held + 1));
             writes_by_delta.append(&mut unconfirmed);
-            for op in lost.into_values().chain(moved.into_values()).flatten() {
-                if excused.insert(op, cause).is_none() {
+            for (seq, ops) in lost.into_iter().chain(moved) {
+                // These were lost with their last sound copy, which a repair would have needed.
+                let cause =
+                    if cause == Cause::Unrepairable && seq <= *left { Cause::Replaced } else { cause };
+                for op in ops.into_iter().filter(|op| excused.insert(*op, cause).is_none()) {
                     history.facts.push((*now_us, Fact::Destroyed { op }));
                 }
             }

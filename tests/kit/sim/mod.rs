@@ -247,6 +247,8 @@ struct Simulation {
     writes_by_delta: BTreeMap<(ShardId, OriginId), BTreeMap<Seq, Vec<u64>>>,
     /// Lost writes that are not violations, and why.
     excused: BTreeMap<u64, Cause>,
+    /// The last delta of each origin that a replaced disk has left to damaged replicas alone.
+    left_to_damaged: BTreeMap<(ShardId, OriginId), Seq>,
     /// All deltas that were ever made.
     dots: BTreeSet<(ShardId, Dot)>,
     /// Merkle roots by the hash of the version vector: equal vectors must have equal roots.
@@ -308,6 +310,7 @@ impl Simulation {
             outsiders: outsiders::Outsiders::default(),
             writes_by_delta: BTreeMap::new(),
             excused: BTreeMap::new(),
+            left_to_damaged: BTreeMap::new(),
             dots: BTreeSet::new(),
             roots: HashMap::new(),
             is_ending: false,
