@@ -145,3 +145,27 @@ fn a_cancelled_plan_is_forgotten() {
     assert_eq!(loads(&two), [16, 16]);
     assert!(two.after(&ClusterCommand::Cancel).expect("it is possible").is_none(), "no shard moves");
 }
+
+#[test]
+fn a_move_waits_again_for_a_target_that_gets_another_disk() {
+    let filled = |map: ClusterMap, at: usize| {
+        let command =
+            ClusterCommand::Filled { node: id(at), shards: shards().shards().collect(), epoch: map.epoch };
+        map.after(&command).expect("the command is possible").unwrap_or(map)
+    };
+    let without = |count, nodes: &[usize]| Copies {
+        weights: nodes.iter().map(|at| (id(*at), 0)).collect(),
+        ..Copies::anywhere(count)
+    };
+    let map = place_as(&map_of(&["a", "a", "a"]), without(1, &[1, 2]));
+    let plan = ClusterCommand::Place { copies: without(2, &[0]), shards: shards(), if_epoch: map.epoch };
+    // Each target reports twice. Only the last report is missing.
+    let map = [1, 2, 1].into_iter().fold(after(&map, &plan), filled);
+    assert_eq!(loads(&filled(map.clone(), 2)), [0, 16, 16]);
+
+    let voter_id = VoterId { run: OriginId(9), number: 0 };
+    let member = ClusterMember { voter_id, ..map.members[&id(1)].clone() };
+    let map = filled(after(&map, &ClusterCommand::Admit { node: id(1), member }), 2);
+    assert_eq!(loads(&map)[0], 16, "the source keeps its shards");
+    assert_eq!(loads(&filled(map, 1)), [0, 16, 16]);
+}
