@@ -4,6 +4,7 @@ use meridian_harness::{Cluster, NodeProcess, Scratch, binary, raise_file_limit, 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::fs::{self, Permissions};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 
 /// Returns a value of 1 MB that cannot be compressed.
@@ -13,11 +14,29 @@ fn noise() -> Vec<u8> {
     value
 }
 
+/// Starts a node from a shell that first runs a command.
+fn start_after(scratch: &Scratch, command: &str) -> NodeProcess {
+    let script = scratch.path().join("start");
+    fs::write(&script, format!("#!/bin/sh\n{command}\nexec '{}' \"$@\"\n", binary().display()))
+        .expect("the directory is writable");
+    fs::set_permissions(&script, Permissions::from_mode(0o700)).expect("the file is ours");
+    let mut node =
+        Cluster::build(scratch.path()).binary(&script).prepare_node("n1", &[]).expect("it is prepared");
+    node.restart().expect("it starts");
+    node
+}
+
 fn write_keys(node: &NodeProcess, method: &str, count: usize, body: &[u8]) {
     for key in 0..count {
         let answer = node.request(method, &format!("/v1/kv/large/{key}"), &[], body).expect("it answers");
         assert_eq!(answer.status, 204, "{}", answer.text());
     }
+}
+
+fn write_batch(node: &NodeProcess, keys: Range<usize>, json: &str) {
+    let ops: Vec<_> = keys.map(|key| format!(r#"{{"bucket":"small","key":"{key}","put":{json}}}"#)).collect();
+    let batch = format!(r#"{{"ops":[{}]}}"#, ops.join(","));
+    assert_eq!(node.request("POST", "/v1/batch", &[], batch.as_bytes()).expect("it answers").status, 200);
 }
 
 fn wait_until_smaller(node: &NodeProcess, bytes_max: u64) {
@@ -32,10 +51,7 @@ fn wait_until_smaller(node: &NodeProcess, bytes_max: u64) {
 fn the_space_of_a_few_large_keys_among_many_small_ones_is_freed() {
     let scratch = Scratch::new("reclaim");
     let node = NodeProcess::start(scratch.path(), &["--log-bytes-max=1048576"]).unwrap();
-    let ops: Vec<_> =
-        (0..1_000).map(|key| format!(r#"{{"bucket":"small","key":"{key}","put":1}}"#)).collect();
-    let batch = format!(r#"{{"ops":[{}]}}"#, ops.join(","));
-    assert_eq!(node.request("POST", "/v1/batch", &[], batch.as_bytes()).unwrap().status, 200);
+    write_batch(&node, 0..1_000, "1");
     write_keys(&node, "PUT", 40, &noise());
     write_keys(&node, "DELETE", 40, b"");
     wait_until_smaller(&node, 5_000_000);
@@ -62,12 +78,7 @@ fn deletes_free_tables_and_logs_while_all_nodes_are_full() {
 fn clients_cannot_take_the_files_of_the_database() {
     raise_file_limit().unwrap();
     let scratch = Scratch::new("files");
-    let limited = scratch.path().join("limited");
-    fs::write(&limited, format!("#!/bin/sh\nulimit -n 1024\nexec '{}' \"$@\"\n", binary().display()))
-        .unwrap();
-    fs::set_permissions(&limited, Permissions::from_mode(0o700)).unwrap();
-    let mut node = Cluster::build(scratch.path()).binary(&limited).prepare_node("n1", &[]).unwrap();
-    node.restart().unwrap();
+    let node = start_after(&scratch, "ulimit -n 1024");
     // The writer is never idle, so it keeps its connection. It fills a memtable, which needs files.
     let head = b"PUT /v1/kv/b/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n";
     let mut writer = node.client().unwrap();
@@ -90,10 +101,21 @@ fn clients_cannot_take_the_files_of_the_database() {
 }
 
 #[test]
-fn a_node_with_little_data_takes_no_huge_pages() {
-    let scratch = Scratch::new("resources-huge-pages");
-    let node = NodeProcess::start(scratch.path(), &[]).unwrap();
-    write_keys(&node, "PUT", 100, b"value");
-    let status = fs::read_to_string(format!("/proc/{}/status", node.process().unwrap().id())).unwrap();
-    assert!(status.contains("THP_enabled:\t0"), "{status}");
+fn a_node_takes_huge_pages_only_with_much_data_and_if_the_operator_allows_them() {
+    let has_huge_pages =
+        |pid: u32| fs::read_to_string(format!("/proc/{pid}/status")).unwrap().contains("THP_enabled:\t1");
+    let are_offered = has_huge_pages(std::process::id());
+    for (command, is_allowed) in [("unset MIMALLOC_ALLOW_THP", true), ("export MIMALLOC_ALLOW_THP=0", false)]
+    {
+        let scratch = Scratch::new("resources-huge-pages");
+        let node = start_after(&scratch, &format!("{command}; export MERIDIAN_CACHE_BYTES=256MiB"));
+        let pid = node.process().unwrap().id();
+        write_keys(&node, "PUT", 100, b"value");
+        assert!(!has_huge_pages(pid), "{command}");
+        for batch in 0..120 {
+            write_batch(&node, batch * 100..(batch + 1) * 100, &format!("{:?}", "x".repeat(3_000)));
+        }
+        node.wait_for_metric("meridian_database_cache_bytes", |bytes| bytes >= 32 << 20);
+        assert_eq!(has_huge_pages(pid), is_allowed && are_offered, "{command}");
+    }
 }
