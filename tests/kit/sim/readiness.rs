@@ -56,6 +56,10 @@ impl Simulation {
         let machine = &self.machines[at];
         let Debts { peers: debts, has_waited } = &mut self.startups[at].debts;
         *has_waited |= machine.node.lack().is_some();
+        // A peer may report a damaged copy while the node still waits for others.
+        for (peer, state) in debts.iter_mut() {
+            state.has_strong_keys &= self.machines[*peer].node.strong_state().revision.is_some();
+        }
         let has_begun = *has_waited && machine.node.lack() != Some(Lack::Peers);
         if debts.is_empty() || self.options.only_history || !has_begun {
             return Ok(());
@@ -73,7 +77,6 @@ impl Simulation {
                 let is_installing = matches!(status, Some(ReplicaStatus::Installing { had: None, .. }));
                 is_kept && holds && is_own && (is_installing || copy_of(machine, *shard).is_some())
             });
-            state.has_strong_keys &= theirs.node.strong_state().revision.is_some();
             let is_same =
                 [machine, theirs].iter().all(|it| it.map().lineage == state.lineage && it.node.is_member());
             let is_connected = self.connected.contains(&(at.min(*peer), at.max(*peer)));

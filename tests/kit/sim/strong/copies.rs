@@ -157,7 +157,11 @@ impl Simulation {
                 _ => (0, Entries::new()),
             };
             let mut ledger = Ledger::new(store, first, keys, self.now_us);
-            ledger.parent = before.filter(|(parent, _)| self.strong.ledgers[parent].store == store);
+            let is_seen = |(parent, last): &(Lineage, Revision)| {
+                self.strong.ledgers.get(parent).is_some_and(|it| it.line(*last).is_some())
+            };
+            let source = self.strong.operator.source(lineage).filter(is_seen).or(before);
+            ledger.parent = source.filter(|(parent, _)| self.strong.ledgers[parent].store == store);
             ledger.has_lost_rows = self.strong.operator.has_lost_rows(lineage);
             self.check_first_revision(lineage, &ledger)?;
             self.strong.ledgers.insert(lineage, ledger);

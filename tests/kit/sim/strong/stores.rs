@@ -34,6 +34,8 @@ pub(super) struct StoreOperator {
     recovered: BTreeMap<Lineage, u64>,
     /// The revision at which each of them began. Its first round may follow in the same turn.
     began: BTreeMap<Lineage, u64>,
+    /// The intact copy from which each of them was made. It may have arrived in the same turn.
+    sources: BTreeMap<Lineage, (Lineage, u64)>,
     /// The lineages that come from the recovery of a damaged copy.
     damaged: BTreeSet<Lineage>,
 }
@@ -42,6 +44,11 @@ impl StoreOperator {
     /// Returns the revision at which a lineage began.
     pub(super) fn began(&self, lineage: Lineage) -> u64 {
         self.began.get(&lineage).copied().unwrap_or(0)
+    }
+
+    /// Returns the lineage and the revision of the intact copy from which a lineage was made.
+    pub(super) fn source(&self, lineage: Lineage) -> Option<(Lineage, u64)> {
+        self.sources.get(&lineage).copied()
     }
 
     pub(super) fn has_lost_rows(&self, lineage: Lineage) -> bool {
@@ -92,6 +99,7 @@ impl Simulation {
                 .is_some_and(|copy| self.strong.operator.has_lost_rows(copy.lineage()));
         let machine = &mut self.machines[at];
         let (before, has_rivals) = (machine.map().clone(), machine.node.rivals().next().is_some());
+        let source = machine.node.strong_state().revision.map(|revision| (before.lineage, revision));
         machine.step(self.now_us, input)?;
         let map = machine.map();
         if map.lineage == before.lineage || self.options.only_history {
@@ -102,6 +110,7 @@ impl Simulation {
             self.figures.replaced > 0 || !self.strong.flips.is_empty() || !operator.recovered.is_empty();
         operator.recovered.insert(map.lineage, machine.clock.now(self.now_us).wall_ms * 1_000);
         operator.began.extend(machine.node.strong_state().revision.map(|revision| (map.lineage, revision)));
+        operator.sources.extend(source.map(|source| (map.lineage, source)));
         operator.damaged.extend(is_damaged.then_some(map.lineage));
         if has_consent {
             operator.given_up.extend(map.replaces.iter().copied());
