@@ -81,6 +81,27 @@ fn increments_add_up_also_below_an_object_that_their_requests_create_or_replace(
 }
 
 #[test]
+fn nodes_agree_on_an_increment_that_outlives_its_disk_and_the_purge_of_its_number() {
+    for (is_purged, after) in [(false, r#"{"n":7}"#), (true, "{}")] {
+        let lab = &mut counted(2, config());
+        lab.works = true;
+        say(lab, 0, r#"JSON.SET d $ {"n":0}; JSON.NUMINCRBY d $.n 5"#);
+        lab.exchange();
+        say(lab, 0, "JSON.NUMINCRBY d $.n 7");
+        let under_way = lab.take_messages(1);
+        lab.wipe(0);
+        lab.name_members();
+        say(lab, 1, "JSON.DEL d $.n");
+        if is_purged {
+            lab.purge();
+        }
+        lab.deliver(1, under_way);
+        lab.purge();
+        all_say(lab, &[("JSON.GET d", after)]);
+    }
+}
+
+#[test]
 fn the_increments_of_one_node_have_a_limit_until_the_number_is_set_again() {
     let lab = &mut counted(1, config());
     let increment = "JSON.NUMINCRBY d $ 9e18";

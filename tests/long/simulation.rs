@@ -202,6 +202,20 @@ fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
     run_one(9_600_388, &Options { nodes_max: 4, redis: true, ..Options::default() });
 }
 
+#[test]
+fn runs_with_rare_coincidences_have_no_violation() {
+    // An increment returns after its only disk was lost.
+    run_one(
+        18_525_658,
+        &Options { nodes_max: 3, redis: true, shop: true, queues: true, ..Options::default() },
+    );
+    // A peer's copy is damaged at a start; a clock jumps before a gateway has joined; a node
+    // recovers in the turn in which it gets its copy.
+    for seed in [18_530_633, 18_530_901, 18_530_947] {
+        run_one(seed, &Options { nodes_max: 5, strong: true, ..Options::default() });
+    }
+}
+
 /// The planted bugs that the maintenance at the end of a run shows.
 const LEADER_BUGS: [Bug; 5] = [
     Bug::HandoverWithoutHold,

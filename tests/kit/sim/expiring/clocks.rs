@@ -32,7 +32,10 @@ impl Simulation {
         let ms: i64 = self.rng.faults.random_range(-5_000..5_000);
         // Two wrong clocks do not agree.
         let jump_ms = ms.signum() * (JUMP_MS + 60_000 * at as i64);
-        if may_be_wrong && self.rng.faults.random() { jump_ms + ms } else { ms }
+        // While clusters merge, if only into that of a gateway, one data node may be a majority.
+        let lineage = self.machines[at].map().lineage;
+        let has_formed = self.is_one_cluster() && self.machines.iter().all(|it| it.map().lineage == lineage);
+        if may_be_wrong && self.rng.faults.random() && has_formed { jump_ms + ms } else { ms }
     }
 
     fn is_wrong_by_days(&self, at: usize) -> bool {

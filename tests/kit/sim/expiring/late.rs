@@ -43,7 +43,7 @@ impl Simulation {
         }
     }
 
-    fn is_one_cluster(&self) -> bool {
+    pub(super) fn is_one_cluster(&self) -> bool {
         let nodes = &self.machines[..self.plan.data_nodes()];
         nodes.iter().map(Machine::map).all(|map| {
             let has_all = (0..nodes.len()).all(|at| map.members.contains_key(&node_id(at)));

@@ -27,6 +27,8 @@ pub(super) struct DocumentEdit {
     adds: Option<usize>,
     /// The edits that it has removed.
     removes: u64,
+    /// True if no node had it at some time. An old disk or a message under way can bring it back.
+    was_lost: bool,
 }
 
 impl Simulation {
@@ -60,10 +62,22 @@ impl Simulation {
                 dot,
                 adds: (choice >= 5).then_some(place),
                 removes,
+                was_lost: false,
             });
             self.figures.document_edits += 1;
         }
         Ok(())
+    }
+
+    /// Marks the edits that no node has after the loss of a disk.
+    pub(super) fn lose_document_edits(&mut self) {
+        for number in 0..self.redis.documents.len() {
+            let (shard, ..) = self.document_key(&format!("d{number}"));
+            for edit in &mut self.redis.documents[number] {
+                let mut replicas = self.machines.iter().filter_map(|machine| machine.node.replica(shard));
+                edit.was_lost |= !replicas.any(|replica| replica.vector().covers(edit.dot));
+            }
+        }
     }
 
     /// Checks at the end that all nodes show the same, and the right documents.
@@ -88,8 +102,11 @@ impl Simulation {
         };
         let (shard, ..) = self.document_key(&format!("d{number}"));
         let edits = self.redis.documents[number].iter().enumerate();
+        let applied: Vec<_> =
+            edits.filter(|(_, edit)| self.made(at, shard, edit.dot.origin) >= edit.dot.seq).collect();
+        let late = late_increments(&applied);
         let mut left = [0_u64; 4];
-        for (id, edit) in edits.filter(|(_, edit)| self.made(at, shard, edit.dot.origin) >= edit.dot.seq) {
+        for (id, edit) in applied {
             left = left.map(|bits| bits & !edit.removes);
             edit.adds.into_iter().for_each(|place| left[place] |= 1 << id);
         }
@@ -104,7 +121,7 @@ impl Simulation {
             let parts = members.or(items).unwrap_or(vec![value]);
             let shown: u64 = parts.iter().map(|part| part.as_str().parse::<u64>().unwrap_or(0)).sum();
             let may_lack = place == LAST && shown > 0 || place == SUM && self.redis.has_given_up;
-            if shown & !left[place] != 0 || shown != left[place] && !may_lack {
+            if shown & !left[place] != 0 || left[place] & !shown & !late != 0 && !may_lack {
                 return Err(format!(
                     "n{} shows {document:?} as d{number}, where `{name}` must add up to {}",
                     at + 1,
@@ -137,6 +154,16 @@ impl Simulation {
         let (bucket, key) = (Bucket::of_database(DATABASE), Key::new(name.as_bytes()).expect("a valid key"));
         (self.plan.config.shards.shard_of(&bucket, &key), bucket, key)
     }
+}
+
+/// Returns the increments that were lost, and may have returned after the purge of their slot: an
+/// earlier increment of their author was removed.
+fn late_increments(edits: &[(usize, &DocumentEdit)]) -> u64 {
+    let removed = edits.iter().fold(0, |bits, (_, edit)| bits | edit.removes);
+    let increments = || edits.iter().filter(|(_, edit)| edit.adds == Some(SUM));
+    let has_spent_slot =
+        |dot: Dot| increments().any(|(id, other)| other.dot.origin == dot.origin && removed >> id & 1 == 1);
+    increments().filter(|(_, edit)| edit.was_lost && has_spent_slot(edit.dot)).map(|(id, _)| 1 << id).sum()
 }
 
 /// Returns an edit. The first two choices remove all places, the next three one, and the others

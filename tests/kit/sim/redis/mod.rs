@@ -107,6 +107,7 @@ impl Simulation {
             let kept = self.machines.iter().filter_map(|machine| Some(machine.node.replica(shard)?.vector()));
             self.redis.keys[key].lose_disk(at, &Vec::from_iter(kept));
         }
+        self.lose_document_edits();
     }
 
     /// Checks at the end that all nodes give the same replies.
