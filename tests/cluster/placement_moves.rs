@@ -3,6 +3,7 @@
 use crate::residency::{commit, fill, start};
 use anyhow::Result;
 use meridian_harness::{Cluster, Scratch, conditions, eventually};
+use serde_json::Value;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -14,15 +15,18 @@ fn a_slow_move_loses_nothing_while_the_disks_of_its_sources_are_replaced() -> Re
         Cluster::build(scratch.path()).regions(&["de", "fr", "us"]).options(&options).start()?;
     cluster.wait_healthy()?;
     commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
-    let (keys, value) = ((0..100).map(|key| format!("/v1/kv/users@eu/{key}")), "x".repeat(50_000));
-    for key in keys.clone() {
+    let keys = (0..100).map(|key| (format!("/v1/kv/users@eu/{key}"), format!("{key:02}").repeat(25_000)));
+    for (key, value) in keys.clone() {
         eventually(|| cluster.request(0, "PUT", &format!("{key}?consistency=all"), &value))?;
     }
     cluster.nodes[0].command("plan/commit?placement=eu&copies=fr=1,us=1")?;
     for at in [0, 1, 0, 1] {
+        let placements: Value =
+            serde_json::from_slice(&cluster.request(at, "GET", "/v1/cluster/placements", "")?.body)?;
+        assert!(placements["placements"][0]["moving"].as_u64() > Some(0), "the move has ended: {placements}");
         conditions::replace_disk(&mut cluster.nodes[at])?;
-        for key in keys.clone() {
-            assert_eq!(cluster.request(2, "GET", &key, "")?.body.len(), value.len());
+        for (key, value) in keys.clone() {
+            assert!(cluster.request(2, "GET", &key, "")?.body == value.as_bytes(), "{key} differs");
         }
     }
     Ok(())
