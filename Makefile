@@ -249,7 +249,7 @@ peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minu
 	@echo "All figures: $(RESULT)"
 
 .PHONY: stalls
-stalls: build ## measures slow reads, and writes beside large work, in 15 minutes; ARGS="--old FILE" compares a binary
+stalls: build ## measures slow reads, and writes beside large work, in 20 minutes; ARGS="--old FILE" compares a binary
 	cargo run --release --quiet --package meridian-bench -- stalls --bin $(TARGET_DIRECTORY)/release/meridian $(ARGS)
 
 test: $(REDIS) $(HAPROXY) $(EXPORTER)
