@@ -243,7 +243,7 @@ RUN_PEERS = mkdir -p "$(dir $(RESULT))"; \
 	--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"
 .PHONY: peers
 peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
-peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 7 minutes, and writes the figures to RESULT=file
+peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 10 minutes, and writes the figures to RESULT=file
 	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
 	$(RUN_PEERS) $(if $(ETCD),--etcd "$(ETCD)") $(ARGS)
 	@echo "All figures: $(RESULT)"
