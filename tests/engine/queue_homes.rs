@@ -11,6 +11,7 @@ use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;
 use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, Nobody, SHARD, config, node_id};
+use std::cell::Cell;
 
 fn state(lab: &Lab, at: usize) -> HomeState {
     let of_node = |(from, output): &(usize, Output)| match output {
@@ -162,6 +163,47 @@ fn a_new_home_serves_only_with_the_confirmed_writes() {
         assert_eq!(homes(lab).iter().any(|home| lab.vector(*home) != lab.vector(0)), bug.is_some());
         pass(lab, 10_000, &[0]);
         assert_eq!((homes(lab).len(), lab.vector(1)), (1, lab.vector(0)));
+    }
+}
+
+/// Returns three nodes, of which one lacks several portions of what the home has confirmed.
+fn with_one_behind(behind: usize) -> Lab {
+    let mut lab = with_home(3, None);
+    for _ in 0..6 {
+        run(&mut lab, 0, &format!("RPUSH l {}", "x".repeat(100_000)));
+    }
+    pass(&mut lab, 500, &[behind]);
+    lab
+}
+
+#[test]
+fn a_fail_over_needs_no_answer_to_an_ordinary_pull() {
+    for behind in [1, 2] {
+        let lab = &mut with_one_behind(behind);
+        pass_losing(lab, 4_000, |from, to, message| {
+            from == 0
+                || to == 0
+                || matches!(message, Message::Missing { number, .. } if number != Message::EXPRESS)
+        });
+        assert_eq!(homes(lab), [1]);
+        let tenure = state(lab, 1).tenure;
+        assert_eq!(tenure.confirms(tenure.id, lab.replica(0).vector().deltas()), Some(true));
+        assert_eq!([lab.vector(1), lab.vector(2)], [lab.vector(0), lab.vector(0)]);
+    }
+}
+
+#[test]
+fn express_deltas_are_not_sent_again_while_they_are_under_way() {
+    for behind in [1, 2] {
+        let (lab, sent) = (&mut with_one_behind(behind), Cell::new(0));
+        pass_losing(lab, 10_000, |from, to, message| {
+            sent.set(
+                sent.get()
+                    + usize::from(matches!(message, Message::Missing { number: Message::EXPRESS, .. })),
+            );
+            from == 0 || to == 0 || matches!(message, Message::Missing { .. })
+        });
+        assert_eq!(sent.get(), 1);
     }
 }
 

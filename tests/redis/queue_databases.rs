@@ -1,6 +1,8 @@
 //! The databases 16 to 31: one home for all regions.
 
 use crate::setup::{connect_all, expect, repeat_until, spread, start};
+use meridian_harness::conditions::Size;
+use meridian_harness::links::Bottleneck;
 use meridian_harness::resp::{Connection, Frame, encode, encode_line};
 use meridian_harness::{Cluster, Scratch, conditions, wait_until};
 use serde_json::{Value, json};
@@ -164,6 +166,31 @@ fn a_lock_has_one_holder_through_a_cut_and_a_minority_is_told_to_try_again() {
     cluster.heal(old).unwrap();
     cluster.wait_converged().unwrap();
     expect(&mut connections[old], r#"SELECT 16; MGET held free -> ["first", "second"]"#);
+}
+
+#[test]
+fn a_database_is_served_and_fails_over_while_other_keys_fill_the_links() {
+    let scratch = Scratch::new("queue-full-links");
+    let builder = Cluster::build(scratch.path()).nodes(3).options(&["--shards=256"]);
+    let mut cluster = builder.redis().links(0).start().unwrap();
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    let narrow = Bottleneck { bits_per_s: 2_000_000, ..conditions::NARROW };
+    cluster.links().change(|_, _, link| link.bottleneck = Some(narrow));
+    // Each link needs 80 s for these. Some of them lie in the shard of the database.
+    for node in &cluster.nodes {
+        conditions::enlarge(node, node.name(), Size::Values { count: 2_000, bytes: 10_000 }).unwrap();
+    }
+    repeat_until(&mut connections[0], "LLEN jobs", "0");
+    expect(&mut connections[0], "RPUSH jobs a -> 1");
+    let old = home(&cluster);
+    cluster.nodes[old].kill().unwrap();
+    let next = (old + 1) % 3;
+    cluster.nodes[next].wait_connected(1).unwrap();
+    repeat_until(&mut connections[next], "LLEN jobs", "1");
+    expect(&mut connections[next], "RPUSH jobs b -> 2");
+    let received = cluster.nodes[next].metric("meridian_peer_bytes_received_total").unwrap();
+    assert!(received < 20_000_000, "the database has waited for {received} bytes of other keys");
 }
 
 #[test]

@@ -188,6 +188,10 @@ pub struct RepairRequestId {
 }
 
 impl Message {
+    /// The number of a `Pull` or `Missing` for which the home of a queue database waits. Such a
+    /// `Missing` overtakes the others, and may come without a pull.
+    pub const EXPRESS: u64 = 0;
+
     /// Returns the shard of the message; `None` if it is about no replica.
     pub fn shard(&self) -> Option<ShardId> {
         match self {

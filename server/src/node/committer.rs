@@ -271,6 +271,7 @@ impl Committer {
             }
             Output::Home { shard, state } => {
                 self.queue_homes.set(shard, state);
+                self.destinations.outbox.set_claimed(shard, state.is_claimed);
                 self.metrics.queue_homes.set(self.queue_homes.own().len() as f64);
             }
             Output::Published(publication) => self.channels.deliver(&publication),

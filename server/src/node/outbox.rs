@@ -22,6 +22,8 @@ pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// The queues of all connected peers.
 pub struct Outbox {
     queues: Mutex<BTreeMap<NodeId, Arc<Queues>>>,
+    /// The shards whose queue databases have or get a home.
+    claimed: Mutex<BTreeSet<ShardId>>,
     dropped: Counter,
 }
 
@@ -35,7 +37,8 @@ pub enum Lane {
     Rounds,
     /// Regular polls, reports and pulls.
     Polls,
-    /// New deltas of queue databases, and the polls that ask for them.
+    /// New deltas and polls of the shards whose queue databases are in use, and express deltas. The
+    /// other keys of such a shard belong here too, because its deltas are applied in order.
     Queues,
     /// Other new deltas, publications, and the polls of requests, which ask whether deltas have
     /// arrived.
@@ -67,14 +70,17 @@ impl Lane {
     pub const ALL: [Lane; 6] =
         [Lane::Coordinator, Lane::Rounds, Lane::Polls, Lane::Queues, Lane::Fresh, Lane::Bulk];
 
-    fn of(message: &Message) -> Lane {
+    fn of(message: &Message, claimed: &BTreeSet<ShardId>) -> Lane {
         match message {
             Message::Strong(message) if message.is_bulk() => Lane::Bulk,
             _ if message.is_urgent() => Lane::Coordinator,
             Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) | Message::Promise(_) => {
                 Lane::Rounds
             }
-            _ if queue_shard(message).is_some() => Lane::Queues,
+            Message::Fresh { shard, .. } | Message::Relay { shard, .. } if claimed.contains(shard) => {
+                Lane::Queues
+            }
+            Message::Missing { number: Message::EXPRESS, .. } => Lane::Queues,
             Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) | Message::Rights(_) => {
                 Lane::Fresh
             }
@@ -95,7 +101,17 @@ impl Queues {
 impl Outbox {
     /// Creates an outbox without queues. `dropped` counts dropped messages.
     pub fn new(dropped: Counter) -> Self {
-        Outbox { queues: Mutex::default(), dropped }
+        Outbox { queues: Mutex::default(), claimed: Mutex::default(), dropped }
+    }
+
+    /// Takes note whether the queue databases of a shard have or get a home.
+    pub fn set_claimed(&self, shard: ShardId, is_claimed: bool) {
+        let mut claimed = lock(&self.claimed);
+        if is_claimed {
+            claimed.insert(shard);
+        } else {
+            claimed.remove(&shard);
+        }
     }
 
     /// Creates empty queues for a peer that has connected.
@@ -120,19 +136,20 @@ impl Outbox {
                 self.dropped.increment(1);
             }
         };
-        let mut of_queues = BTreeSet::new();
-        for (to, message) in messages {
-            of_queues.extend(queue_shard(&message).map(|shard| (to, shard)));
-            // A poll follows the deltas that it asks for, in each lane that has some.
-            if let Message::Poll { scope: PollScope::Shards(shards), .. } = &message
-                && let count @ 1.. = shards.iter().filter(|shard| of_queues.contains(&(to, **shard))).count()
+        let claimed = lock(&self.claimed);
+        for (to, mut message) in messages {
+            // A poll follows the deltas that it asks for, so each lane gets its part.
+            if let Message::Poll { id, scope: PollScope::Shards(shards) } = &mut message
+                && shards.iter().any(|shard| claimed.contains(shard))
             {
-                push(to, Lane::Queues, message.clone());
-                if count == shards.len() {
+                let scope =
+                    PollScope::Shards(shards.extract_if(.., |shard| claimed.contains(shard)).collect());
+                push(to, Lane::Queues, Message::Poll { id: *id, scope });
+                if shards.is_empty() {
                     continue;
                 }
             }
-            push(to, Lane::of(&message), message);
+            push(to, Lane::of(&message, &claimed), message);
         }
     }
 
@@ -181,12 +198,6 @@ impl Queue {
     }
 }
 
-/// Returns the shard of new deltas, if they begin with one of a queue database.
-fn queue_shard(message: &Message) -> Option<ShardId> {
-    let (Message::Fresh { shard, deltas } | Message::Relay { shard, deltas }) = message else { return None };
-    deltas.first()?.changes.first()?.bucket.is_queue().then_some(*shard)
-}
-
 /// Returns the approximate memory of a message, in bytes.
 pub fn footprint(message: &Message) -> usize {
     let deltas = match message {
@@ -228,9 +239,28 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::id::OriginId;
+    use meridian_core::message::PollId;
 
     fn message() -> Message {
         Message::Pull { shard: ShardId(1), number: 1, bytes_max: 1, have: VersionVector::default() }
+    }
+
+    #[test]
+    fn the_deltas_and_polls_of_a_shard_take_the_lane_of_the_queues_while_it_is_claimed() {
+        let (peer, outbox) = (NodeId(7), Outbox::new(Counter::noop()));
+        let queues = outbox.open(peer);
+        let fresh = |shard| Message::Fresh { shard: ShardId(shard), deltas: Vec::new() };
+        let poll = |shards: &[u16]| Message::Poll {
+            id: PollId { run: OriginId(1), number: 1, sent_ms: 0 },
+            scope: PollScope::Shards(shards.iter().copied().map(ShardId).collect()),
+        };
+        outbox.set_claimed(ShardId(1), true);
+        outbox.send([fresh(1), fresh(2), poll(&[1, 2]), poll(&[1])].map(|message| (peer, message)));
+        outbox.set_claimed(ShardId(1), false);
+        outbox.send([(peer, fresh(1))]);
+        assert_eq!(lock(&queues.of(Lane::Queues).waiting).messages, [fresh(1), poll(&[1]), poll(&[1])]);
+        assert_eq!(lock(&queues.of(Lane::Fresh).waiting).messages, [fresh(2), poll(&[2]), fresh(1)]);
     }
 
     #[test]

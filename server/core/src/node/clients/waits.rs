@@ -18,8 +18,10 @@ use crate::id::{NodeId, RequestId, ShardId};
 use crate::message::{Message, PollId, PollScope, ReplicaReport};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
-use crate::node::{Node, Now, Output};
+use crate::node::replication::relay;
+use crate::node::{Node, Now, Output, Step};
 use crate::planted::{Bug, Planted};
+use crate::storage::StorageError;
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -52,6 +54,11 @@ impl Waiter {
     /// Returns the range of the waits for a shard on which clients depend.
     fn requests(shard: ShardId) -> RangeInclusive<(ShardId, Waiter)> {
         (shard, Waiter::Home(0, false))..=(shard, Waiter::Request(RequestId(u64::MAX)))
+    }
+
+    /// Returns the range of the waits of a shard's home.
+    fn home(shard: ShardId) -> RangeInclusive<(ShardId, Waiter)> {
+        (shard, Waiter::Home(0, false))..=(shard, Waiter::Home(u64::MAX, true))
     }
 
     /// Returns the range of all that waits for a shard.
@@ -122,8 +129,13 @@ impl Waits {
 
     /// Ends the waits of a home without a result.
     pub(crate) fn forget_home(&mut self, shard: ShardId) {
-        let of_home = (shard, Waiter::Home(0, false))..=(shard, Waiter::Home(u64::MAX, true));
-        self.open.extract_if(of_home, |_, _| true).for_each(drop);
+        self.open.extract_if(Waiter::home(shard), |_, _| true).for_each(drop);
+    }
+
+    /// Returns the condition of a home's oldest wait, if that began before a time.
+    fn of_home_before(&self, shard: ShardId, before_ms: u64) -> Option<&Condition> {
+        let (_, oldest) = self.open.range(Waiter::home(shard)).next()?;
+        (oldest.began_ms < before_ms).then_some(&oldest.wait.until)
     }
 
     /// Forgets the answers of the holders of a shard, because it has other holders now.
@@ -394,11 +406,17 @@ impl Node {
     }
 
     /// Takes the states of replicas for which requests wait. What is lacking here is pulled at
-    /// once.
-    pub(crate) fn hear_replicas(&mut self, now: Now, from: NodeId, id: PollId, replicas: Vec<ReplicaReport>) {
+    /// once. A home that has waited for `lacking_ms` also exchanges express deltas.
+    pub(crate) fn hear_replicas(
+        &mut self,
+        step: Step<'_>,
+        from: NodeId,
+        id: PollId,
+        replicas: Vec<ReplicaReport>,
+    ) -> Result<(), StorageError> {
         // The epochs of another cluster may equal those of this one by chance.
         if self.membership.coordinator().is_some_and(|own| own.is_unrelated(from)) {
-            return;
+            return Ok(());
         }
         let is_in_region = self.membership.counts_in_region(from);
         let is_intact = self.polls.is_intact(from);
@@ -412,17 +430,38 @@ impl Node {
             }
             let answer = HolderAnswer { from, poll: id.number, vector: &vector, is_in_region, is_intact };
             self.waits.hear(shard, answer, self.config.planted);
+            if let Some(until) =
+                self.waits.of_home_before(shard, id.sent_ms.saturating_sub(self.config.lacking_ms))
+                && (is_in_region || !until.is_regional())
+                && let Some(express) = self.homes.express(shard)
+            {
+                let (state, number, bytes_max) =
+                    (&self.shards[shard], Message::EXPRESS, self.config.pull_bytes_max);
+                if state.replica.lacks(&vector) && express.begin_pull(until, from) {
+                    let (bytes_max, have) = (bytes_max as u64, state.vector_for(from));
+                    let message = Message::Pull { shard, number, bytes_max, have };
+                    self.turn.outputs.push(Output::Send { to: from, message });
+                } else if express.is_push_due(until, from, &vector)
+                    && relay::is_recipient(from, shard, &self.membership, &self.polls)
+                {
+                    let have = vector.clone();
+                    self.on_shard(shard, |node| {
+                        node.answer_pull(step.disk, from, shard, number, bytes_max, have)
+                    })?;
+                }
+            }
             let state = &self.shards[shard];
             let is_holder = self.holds(shard) && self.is_member();
             if is_holder && state.replica.lacks(&vector) && !state.replica.is_out_of_service() {
-                self.plan_pull(now, from, shard, vector, true);
+                self.plan_pull(step.now, from, shard, vector, true);
                 is_lacking = true;
             }
             self.end_waits(shard, None);
         }
         if is_lacking {
-            self.pull_from_all(now);
+            self.pull_from_all(step.now);
         }
+        Ok(())
     }
 
     /// Ends the waits for a shard whose condition is met, and those whose time is up.

@@ -6,6 +6,7 @@
 //!
 //! A claim whose promises run out has ended. So no other node was the home during a claim.
 
+use super::express::Express;
 use super::promiser::PROMISE_MS;
 use super::tenure::Tenure;
 use crate::coordinator::QueueMajority;
@@ -50,6 +51,7 @@ pub(super) struct Claim {
     waits: usize,
     awaited: Option<u64>,
     confirmed: Option<u64>,
+    pub(super) express: Express,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +88,7 @@ impl Claim {
             waits: 0,
             awaited: None,
             confirmed: None,
+            express: Express::default(),
         }
     }
 

@@ -169,8 +169,8 @@ impl HomeElection {
         let named = self.named.filter(|(_, until_ms)| now_ms < *until_ms).map(|(home, _)| home);
         let is_home = self.claim.as_ref().is_some_and(Claim::is_home);
         let other = promised.into_iter().chain(named).find(|node| *node != own && !is_home);
-        let state =
-            HomeState { other, tenure: self.claim.as_ref().and_then(Claim::tenure).unwrap_or(self.ended) };
+        let tenure = self.claim.as_ref().and_then(Claim::tenure).unwrap_or(self.ended);
+        let state = HomeState { other, is_claimed: other.is_some() || self.claim.is_some(), tenure };
         (core::mem::replace(&mut self.told, state) != state).then_some(state)
     }
 

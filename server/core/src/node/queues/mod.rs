@@ -11,6 +11,7 @@
 
 pub(super) mod tenure;
 mod promiser;
+mod express;
 mod claim;
 mod holder;
 mod election;
@@ -31,6 +32,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use claim::{HomeWait, TENURE_MS};
 use election::HomeElection;
+use express::Express;
 use holder::HolderFacts;
 
 /// Maximum gain of the cluster time that counts as rounding and not as a step, in milliseconds.
@@ -106,12 +108,17 @@ impl QueueHomes {
         self.shards.values().any(|election| election.holds_back(now_ms))
     }
 
-    /// Lets a peer that has connected hear of this node's homes at once.
+    /// Lets a peer that has connected hear of this node's homes at once. Express deltas may have
+    /// been lost with its last connection.
     pub(crate) fn peer_up(&mut self) {
-        self.shards
-            .values_mut()
-            .filter_map(|it| it.claim.as_mut())
-            .for_each(|claim| claim.has_newcomer = true);
+        for claim in self.shards.values_mut().filter_map(|it| it.claim.as_mut()) {
+            (claim.has_newcomer, claim.express) = (true, Express::default());
+        }
+    }
+
+    /// Returns the express deltas of a shard that this node claims.
+    pub(crate) fn express(&mut self, shard: ShardId) -> Option<&mut Express> {
+        Some(&mut self.shards.get_mut(&shard)?.claim.as_mut()?.express)
     }
 
     /// Takes the end of a wait of this node as a home.

@@ -8,6 +8,8 @@ use crate::room::Room;
 pub struct HomeState {
     /// The other node that is probably the home.
     pub other: Option<NodeId>,
+    /// True if some node is the home, or is about to become it.
+    pub is_claimed: bool,
     /// The last time that this node was the home, or the present one.
     pub tenure: Tenure,
 }

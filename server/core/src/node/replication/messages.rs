@@ -124,6 +124,16 @@ impl Node {
                 let bytes_max = node.config.pull_bytes_max.min(bytes_max as usize);
                 node.answer_pull(step.disk, from, shard, number, bytes_max, have)
             }
+            Message::Missing { number: Message::EXPRESS, deltas, .. } => {
+                let last = deltas.last().map(|delta| delta.dot);
+                node.fresh(step, from, shard, deltas)?;
+                if last.is_some_and(|last| node.shards[shard].replica.vector().covers(last))
+                    && let Some(express) = node.homes.express(shard)
+                {
+                    express.end_pull(from);
+                }
+                Ok(())
+            }
             Message::Missing { number, deltas, rest, .. } => {
                 node.pulled(step, from, shard, number, deltas, rest)
             }
@@ -318,7 +328,7 @@ impl Node {
     }
 
     /// Answers a pull with deltas of the log.
-    fn answer_pull(
+    pub(crate) fn answer_pull(
         &mut self,
         disk: &dyn Disk,
         from: NodeId,
@@ -340,6 +350,11 @@ impl Node {
         let rows = Overlay { disk, batch: &self.turn.batch };
         let reach = replica.reach();
         let missing = delta_log::missing(&rows, shard, reach, &have, bytes_max)?;
+        if number == Message::EXPRESS
+            && let Some((express, last)) = self.homes.express(shard).zip(missing.deltas.last())
+        {
+            express.note_pushed(from, last.dot);
+        }
         let deltas = missing.deltas.into_iter().map(Arc::new).collect();
         let is_denied = self.config.planted.has(Bug::TruncationDenied) && missing.rest == Rest::Truncated;
         let rest = if is_denied { Rest::None } else { missing.rest };

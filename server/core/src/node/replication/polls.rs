@@ -381,7 +381,7 @@ impl Node {
             self.shards[*shard].replica.anchors().look_up(vector);
         }
         if report.since.is_none() {
-            self.hear_replicas(step.now, from, report.id, report.replicas);
+            self.hear_replicas(step, from, report.id, report.replicas)?;
         } else if is_news {
             self.take_changes(step.now, from, report, is_first)?;
         }

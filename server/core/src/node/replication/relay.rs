@@ -82,22 +82,7 @@ impl FreshDeltas {
         }
         let rank = rank_in_region(membership);
         for (shard, deltas) in by_shard {
-            let mut direct = Vec::new();
-            let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-            for holder in membership.connected_holders(shard) {
-                match membership.other_region(holder) {
-                    Some(region) => regions.entry(region).or_default().push(holder),
-                    None => direct.push(holder),
-                }
-            }
-            let mut relays = Vec::new();
-            for mut holders in regions.into_values() {
-                let list = if holders.len() == 1 { &mut direct } else { &mut relays };
-                if holders.iter().any(|holder| polls.is_intact(*holder)) {
-                    holders.retain(|holder| polls.is_intact(*holder));
-                }
-                list.push(holders[rank % holders.len()]);
-            }
+            let (direct, relays) = recipients(shard, rank, membership, polls);
             for to in direct {
                 let message = Message::Fresh { shard, deltas: deltas.clone() };
                 outputs.push(Output::Send { to, message });
@@ -108,6 +93,39 @@ impl FreshDeltas {
             }
         }
     }
+}
+
+/// Returns the holders to which the node with this rank sends new deltas: those that only take
+/// them, and the relays.
+fn recipients(
+    shard: ShardId,
+    rank: usize,
+    membership: &Membership,
+    polls: &Polls,
+) -> (Vec<NodeId>, Vec<NodeId>) {
+    let mut direct = Vec::new();
+    let mut regions: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
+    for holder in membership.connected_holders(shard) {
+        match membership.other_region(holder) {
+            Some(region) => regions.entry(region).or_default().push(holder),
+            None => direct.push(holder),
+        }
+    }
+    let mut relays = Vec::new();
+    for mut holders in regions.into_values() {
+        let list = if holders.len() == 1 { &mut direct } else { &mut relays };
+        if holders.iter().any(|holder| polls.is_intact(*holder)) {
+            holders.retain(|holder| polls.is_intact(*holder));
+        }
+        list.push(holders[rank % holders.len()]);
+    }
+    (direct, relays)
+}
+
+/// True if a holder gets this node's new deltas from this node, and not from a relay.
+pub(crate) fn is_recipient(holder: NodeId, shard: ShardId, membership: &Membership, polls: &Polls) -> bool {
+    let (direct, relays) = recipients(shard, rank_in_region(membership), membership, polls);
+    direct.contains(&holder) || relays.contains(&holder)
 }
 
 /// Sends deltas from another region to the other connected holders in this one.
