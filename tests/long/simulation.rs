@@ -210,8 +210,8 @@ fn runs_with_rare_coincidences_have_no_violation() {
         &Options { nodes_max: 3, redis: true, shop: true, queues: true, ..Options::default() },
     );
     // A peer's copy is damaged at a start; a clock jumps before a gateway has joined; a node
-    // recovers in the turn in which it gets its copy.
-    for seed in [18_530_633, 18_530_901, 18_530_947] {
+    // recovers in the turn in which it gets its copy; a removal takes effect after its timeout.
+    for seed in [18_530_633, 18_530_901, 18_530_947, 18_550_586] {
         run_one(seed, &Options { nodes_max: 5, strong: true, ..Options::default() });
     }
 }

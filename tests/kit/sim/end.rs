@@ -81,6 +81,11 @@ impl Simulation {
         self.wait_until_all_agree(false)?;
         self.wait_until_all_agree(true)?;
         self.run_until(self.now_us + EXPIRY_US)?;
+        // A removal that has got no answer may take effect only now.
+        if self.machines.iter().any(|machine| !machine.node.is_member()) {
+            self.wait_until_all_agree(true)?;
+            self.run_until(self.now_us + EXPIRY_US)?;
+        }
         self.wait_until_healthy()?;
         if !self.options.only_history {
             self.check_strong()?;
