@@ -108,7 +108,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
         move || ended.notify_one()
     };
     let _reloading = certificates.keep_current(metrics.clone())?;
-    let outbox = Arc::new(Outbox::new(metrics.peer_messages_dropped.clone()));
+    let outbox = Arc::new(Outbox::new(core.shards.system(), metrics.peer_messages_dropped.clone()));
     let (reply_router, reply_queues) = ReplyRouter::new(runtime_count());
     let destinations = Destinations { outbox: outbox.clone(), reply_router };
     data_dir.raise_format(node.versions().own().format_written())?;

@@ -188,7 +188,7 @@ pub struct RepairRequestId {
 }
 
 impl Message {
-    /// The number of a `Pull` or `Missing` for which the home of a queue database waits. Such a
+    /// The number of a `Pull` or `Missing` for which a queue database or a revocation waits. Such a
     /// `Missing` overtakes the others, and may come without a pull.
     pub const EXPRESS: u64 = 0;
 

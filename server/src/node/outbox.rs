@@ -10,7 +10,7 @@ use meridian_core::message::{Message, PollScope, ReplicaReport};
 use meridian_core::strong::StrongMessage;
 use meridian_core::version_vector::VersionVector;
 use metrics::Counter;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
@@ -22,8 +22,8 @@ pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// The queues of all connected peers.
 pub struct Outbox {
     queues: Mutex<BTreeMap<NodeId, Arc<Queues>>>,
-    /// The shards whose queue databases have or get a home.
-    claimed: Mutex<BTreeSet<ShardId>>,
+    /// The shards whose new deltas and polls do not take [`Lane::Fresh`], with their lanes.
+    lanes: Mutex<BTreeMap<ShardId, Lane>>,
     dropped: Counter,
 }
 
@@ -35,7 +35,7 @@ pub enum Lane {
     Coordinator,
     /// Calls and rounds of strong keys, and what must follow them.
     Rounds,
-    /// Regular polls, reports and pulls.
+    /// Regular polls, reports and pulls; new deltas and polls of the system shard, with the tokens.
     Polls,
     /// New deltas and polls of the shards whose queue databases are in use, and express deltas. The
     /// other keys of such a shard belong here too, because its deltas are applied in order.
@@ -70,20 +70,18 @@ impl Lane {
     pub const ALL: [Lane; 6] =
         [Lane::Coordinator, Lane::Rounds, Lane::Polls, Lane::Queues, Lane::Fresh, Lane::Bulk];
 
-    fn of(message: &Message, claimed: &BTreeSet<ShardId>) -> Lane {
+    fn of(message: &Message, lanes: &BTreeMap<ShardId, Lane>) -> Lane {
         match message {
             Message::Strong(message) if message.is_bulk() => Lane::Bulk,
             _ if message.is_urgent() => Lane::Coordinator,
             Message::Coordinator(_) | Message::Version(_) | Message::Strong(_) | Message::Promise(_) => {
                 Lane::Rounds
             }
-            Message::Fresh { shard, .. } | Message::Relay { shard, .. } if claimed.contains(shard) => {
-                Lane::Queues
+            Message::Fresh { shard, .. } | Message::Relay { shard, .. } => {
+                lanes.get(shard).copied().unwrap_or(Lane::Fresh)
             }
             Message::Missing { number: Message::EXPRESS, .. } => Lane::Queues,
-            Message::Fresh { .. } | Message::Relay { .. } | Message::Channel(_) | Message::Rights(_) => {
-                Lane::Fresh
-            }
+            Message::Channel(_) | Message::Rights(_) => Lane::Fresh,
             Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
             Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,
             Message::Missing { .. } | Message::Ask { .. } | Message::Answer { .. } => Lane::Bulk,
@@ -100,17 +98,17 @@ impl Queues {
 
 impl Outbox {
     /// Creates an outbox without queues. `dropped` counts dropped messages.
-    pub fn new(dropped: Counter) -> Self {
-        Outbox { queues: Mutex::default(), claimed: Mutex::default(), dropped }
+    pub fn new(system_shard: ShardId, dropped: Counter) -> Self {
+        Outbox { queues: Mutex::default(), lanes: Mutex::new([(system_shard, Lane::Polls)].into()), dropped }
     }
 
     /// Takes note whether the queue databases of a shard have or get a home.
     pub fn set_claimed(&self, shard: ShardId, is_claimed: bool) {
-        let mut claimed = lock(&self.claimed);
+        let mut lanes = lock(&self.lanes);
         if is_claimed {
-            claimed.insert(shard);
+            lanes.insert(shard, Lane::Queues);
         } else {
-            claimed.remove(&shard);
+            lanes.remove(&shard);
         }
     }
 
@@ -136,20 +134,20 @@ impl Outbox {
                 self.dropped.increment(1);
             }
         };
-        let claimed = lock(&self.claimed);
+        let lanes = lock(&self.lanes);
         for (to, mut message) in messages {
             // A poll follows the deltas that it asks for, so each lane gets its part.
             if let Message::Poll { id, scope: PollScope::Shards(shards) } = &mut message
-                && shards.iter().any(|shard| claimed.contains(shard))
+                && shards.iter().any(|shard| lanes.contains_key(shard))
             {
-                let scope =
-                    PollScope::Shards(shards.extract_if(.., |shard| claimed.contains(shard)).collect());
-                push(to, Lane::Queues, Message::Poll { id: *id, scope });
+                for shard in shards.extract_if(.., |shard| lanes.contains_key(shard)) {
+                    push(to, lanes[&shard], Message::Poll { id: *id, scope: PollScope::Shards(vec![shard]) });
+                }
                 if shards.is_empty() {
                     continue;
                 }
             }
-            push(to, Lane::of(&message, &claimed), message);
+            push(to, Lane::of(&message, &lanes), message);
         }
     }
 
@@ -248,7 +246,7 @@ mod tests {
 
     #[test]
     fn the_deltas_and_polls_of_a_shard_take_the_lane_of_the_queues_while_it_is_claimed() {
-        let (peer, outbox) = (NodeId(7), Outbox::new(Counter::noop()));
+        let (peer, outbox) = (NodeId(7), Outbox::new(ShardId(256), Counter::noop()));
         let queues = outbox.open(peer);
         let fresh = |shard| Message::Fresh { shard: ShardId(shard), deltas: Vec::new() };
         let poll = |shards: &[u16]| Message::Poll {
@@ -266,7 +264,7 @@ mod tests {
     #[test]
     fn messages_beyond_the_limit_or_to_an_unconnected_peer_are_dropped() {
         let peer = NodeId(7);
-        let outbox = Outbox::new(Counter::noop());
+        let outbox = Outbox::new(ShardId(256), Counter::noop());
         outbox.send([(peer, message())]);
         let queues = outbox.open(peer);
         assert_eq!(outbox.bytes(peer), 0, "nothing is queued for an unconnected peer");

@@ -1,7 +1,9 @@
 //! The end of a token: on connected nodes, through a cut and a restart, and on nodes in trouble.
 
 use super::setup::{administer, build, cluster, create, open, probe, revoke, send, settle};
-use meridian_harness::{NodeProcess, Scratch, copy_directory, wait_until};
+use meridian_harness::conditions::NARROW;
+use meridian_harness::links::Bottleneck;
+use meridian_harness::{Cluster, NodeProcess, Scratch, copy_directory, wait_until};
 use serde_json::json;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -45,6 +47,33 @@ fn timed_revocation_and_expiry_end_requests_and_watches_on_all_nodes_within_a_se
     for mut stream in expiring {
         stream.read_until("has expired").unwrap();
     }
+}
+
+#[test]
+fn a_revocation_overtakes_other_keys_on_a_full_link_and_after_a_cut() {
+    let scratch = Scratch::new("token-full-link");
+    let builder = Cluster::build(scratch.path()).options(&["--require-token", "--faults", "--shards=256"]);
+    let cluster = builder.nodes(2).links(0).start().unwrap();
+    let [n1, n2] = &cluster.nodes[..] else { unreachable!() };
+    let [first, second] = ["first", "second"].map(|name| create(n1, name, json!({})));
+    comes_to(n2, &second, 200);
+    cluster
+        .links()
+        .change(|_, _, link| link.bottleneck = Some(Bottleneck { bits_per_s: 2_000_000, ..NARROW }));
+    // The link needs 80 s for these.
+    for key in 0..200 {
+        administer(n1, &format!("PUT /v1/kv/other/{key} {}", "x".repeat(100_000)));
+    }
+    revoke(n1, "first");
+    comes_to(n2, &first, 401);
+
+    administer(n2, r#"PUT /v1/dev/links {"cut":["n2"]}"#);
+    assert_eq!(revoke(n1, "second"), json!(["n2"]));
+    n1.wait_connected(0).unwrap();
+    administer(n2, r#"PUT /v1/dev/links {"cut":[]}"#);
+    comes_to(n2, &second, 401);
+    let received = n2.metric("meridian_peer_bytes_received_total").unwrap();
+    assert!(received < 10_000_000, "the revocations have waited for {received} bytes of other keys");
 }
 
 #[test]

@@ -8,6 +8,8 @@ use super::cluster::membership::Membership;
 use super::recovery::open_repairs::{Repair, RepairSource};
 use super::upkeep::purge_round::{PurgeRound, Purges};
 use crate::id::{NodeId, OriginId, ShardId};
+use crate::message::Message;
+use crate::node::Output;
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
 use crate::room::{Backlog, Room};
@@ -120,6 +122,13 @@ impl Shard {
             peer.is_some_and(|peer| !peer.vector.is_empty() && !peer.vector.covers(anchor.dot()))
         };
         if vector.anchor().is_some_and(lacks) { vector.expanded() } else { vector.clone() }
+    }
+
+    /// Returns a pull whose answer overtakes those of ordinary pulls.
+    pub(crate) fn express_pull(&self, peer: NodeId, bytes_max: usize) -> Output {
+        let (shard, have) = (self.replica.shard(), self.vector_for(peer));
+        let message = Message::Pull { shard, number: Message::EXPRESS, bytes_max: bytes_max as u64, have };
+        Output::Send { to: peer, message }
     }
 
     /// True if the replica has everything that a peer has reported. What a peer has is unknown

@@ -438,9 +438,7 @@ impl Node {
                 let (state, number, bytes_max) =
                     (&self.shards[shard], Message::EXPRESS, self.config.pull_bytes_max);
                 if state.replica.lacks(&vector) && express.begin_pull(until, from) {
-                    let (bytes_max, have) = (bytes_max as u64, state.vector_for(from));
-                    let message = Message::Pull { shard, number, bytes_max, have };
-                    self.turn.outputs.push(Output::Send { to: from, message });
+                    self.turn.outputs.push(state.express_pull(from, bytes_max));
                 } else if express.is_push_due(until, from, &vector)
                     && relay::is_recipient(from, shard, &self.membership, &self.polls)
                 {

@@ -426,6 +426,15 @@ impl Node {
                     freshness.lagging.entry(shard).or_insert(covered_ms);
                 }
             }
+            // A revocation must not wait for all other shards. An empty replica accepts no token.
+            let state = &self.shards[shard];
+            if is_first
+                && !has_all
+                && shard == self.config.shards.system()
+                && !state.replica.vector().is_empty()
+            {
+                self.turn.outputs.push(state.express_pull(from, self.config.pull_bytes_max));
+            }
             self.on_shard(shard, |node| node.review(now, from, shard, is_first))?;
             self.polls.confirm(&mut self.shards[shard], &self.membership);
         }
