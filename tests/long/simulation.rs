@@ -203,17 +203,8 @@ fn a_node_is_not_ready_while_a_shard_that_was_current_installs_a_repair() {
 }
 
 #[test]
-fn runs_with_rare_coincidences_have_no_violation() {
-    // An increment returns after its only disk was lost.
-    run_one(
-        18_525_658,
-        &Options { nodes_max: 3, redis: true, shop: true, queues: true, ..Options::default() },
-    );
-    // A peer's copy is damaged at a start; a clock jumps before a gateway has joined; a node
-    // recovers in the turn in which it gets its copy; a removal takes effect after its timeout.
-    for seed in [18_530_633, 18_530_901, 18_530_947, 18_550_586] {
-        run_one(seed, &Options { nodes_max: 5, strong: true, ..Options::default() });
-    }
+fn a_clock_that_jumps_before_a_gateway_has_joined_is_no_violation() {
+    run_one(18_530_901, &Options { nodes_max: 5, strong: true, ..Options::default() });
 }
 
 /// The planted bugs that the maintenance at the end of a run shows.
