@@ -4,7 +4,7 @@
 use super::Simulation;
 use super::damage::Cause;
 use super::machine::node_id;
-use crate::history::{Asked, Fact, Op};
+use crate::history::{Asked, End, Fact, Op};
 use std::collections::BTreeMap;
 
 /// The absences of data nodes, as each of the others sees them.
@@ -47,7 +47,11 @@ impl Simulation {
             let during = self.history.ops.iter().filter(|op| (from_us..=until_us).contains(&op.began));
             let (own, others): (Vec<&Op>, _) = during.partition(|op| op.node as usize == absent + 1);
             let is_reset = |op: &Op| others.iter().any(|it| it.asked == Asked::TakeAll && it.key == op.key);
-            let adds = |op: &Op| matches!(op.asked, Asked::Increment(_)) && op.node as usize == absent + 1;
+            let adds = |op: &Op| {
+                matches!(op.asked, Asked::Increment(_))
+                    && op.node as usize == absent + 1
+                    && !matches!(op.ended, Some((_, End::Fail { .. })))
+            };
             // Only a counter that the node has incremented before has a row that can be dropped.
             let earlier = Vec::from_iter(self.history.ops.iter().filter(|op| op.began < from_us && adds(op)));
             let goes_on = |op: &Op| earlier.iter().any(|it| it.key == op.key && it.path == op.path);
