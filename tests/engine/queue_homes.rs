@@ -11,7 +11,7 @@ use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;
 use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, Nobody, SHARD, config, node_id};
-use std::cell::Cell;
+use std::cell::RefCell;
 
 fn state(lab: &Lab, at: usize) -> HomeState {
     let of_node = |(from, output): &(usize, Output)| match output {
@@ -192,19 +192,39 @@ fn a_fail_over_needs_no_answer_to_an_ordinary_pull() {
     }
 }
 
+/// Lets time pass while no delta arrives. Returns the sorted recipients of express portions.
+fn express_recipients(lab: &mut Lab, ms: u64, silent: &[usize]) -> Vec<usize> {
+    let recipients = RefCell::new(Vec::new());
+    pass_losing(lab, ms, |from, to, message| {
+        if matches!(message, Message::Missing { number: Message::EXPRESS, .. }) {
+            recipients.borrow_mut().push(to);
+        }
+        silent.contains(&from)
+            || silent.contains(&to)
+            || matches!(message, Message::Fresh { .. } | Message::Relay { .. } | Message::Missing { .. })
+    });
+    let mut recipients = recipients.into_inner();
+    recipients.sort_unstable();
+    recipients
+}
+
 #[test]
-fn express_deltas_are_not_sent_again_while_they_are_under_way() {
+fn express_deltas_are_sent_again_only_on_a_new_connection() {
     for behind in [1, 2] {
-        let (lab, sent) = (&mut with_one_behind(behind), Cell::new(0));
-        pass_losing(lab, 10_000, |from, to, message| {
-            sent.set(
-                sent.get()
-                    + usize::from(matches!(message, Message::Missing { number: Message::EXPRESS, .. })),
-            );
-            from == 0 || to == 0 || matches!(message, Message::Missing { .. })
-        });
-        assert_eq!(sent.get(), 1);
+        let lab = &mut with_one_behind(behind);
+        assert_eq!(express_recipients(lab, 10_000, &[0]), [behind]);
+        lab.reconnect(1, 2);
+        assert_eq!(express_recipients(lab, 10_000, &[0]), [behind]);
     }
+}
+
+#[test]
+fn express_deltas_cross_to_another_region_once() {
+    let lab = &mut with_home(5, None);
+    set_majority(lab, &[0, 1, 2, 3, 4], &QueueRules::default().majority, 0);
+    pass(lab, 1_000, &[]);
+    assert_eq!(run(lab, 0, "RPUSH l a").replies, [Reply::Integer(1)]);
+    assert_eq!(express_recipients(lab, 2_000, &[]), [1, 2, 3]);
 }
 
 #[test]
