@@ -207,6 +207,12 @@ fn a_clock_that_jumps_before_a_gateway_has_joined_is_no_violation() {
     run_one(18_530_901, &Options { nodes_max: 5, strong: true, ..Options::default() });
 }
 
+#[test]
+fn a_sale_at_a_node_that_another_cluster_has_removed_is_no_violation() {
+    let options = Options { nodes_max: 3, redis: true, queues: true, ..Options::default() };
+    run_one(18_720_172, &Options { shop: true, placements: true, ..options });
+}
+
 /// The planted bugs that the maintenance at the end of a run shows.
 const LEADER_BUGS: [Bug; 5] = [
     Bug::HandoverWithoutHold,
