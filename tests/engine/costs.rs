@@ -136,6 +136,25 @@ fn a_page_of_a_listing_costs_the_same_wherever_it_begins() {
     }
 }
 
+#[test]
+fn a_pulled_delta_costs_the_same_however_often_the_nodes_have_started() {
+    let mut lab = Lab::new(2);
+    for start in 0..20 {
+        lab.stop_and_start(start % 2);
+        for turn in 0..30 {
+            lab.write(turn % 2, KEY, put("value"));
+            lab.exchange_all();
+        }
+    }
+    let have = VersionVector::default();
+    let deltas = missing(&mut lab, have.clone()).0.len();
+    assert_eq!(deltas, 600);
+    let pull = Message::Pull { shard: SHARD, number: 1, bytes_max: u64::MAX, have };
+    let (cost, _) = turn(&mut lab, Input::Message { from: NodeId(9), message: pull });
+    println!("a pull of {deltas} deltas: {cost:?}");
+    assert!(cost.rows_visited <= 2 * deltas, "{cost:?}");
+}
+
 // -- large removals ------------------------------------------------------------------------------
 
 /// A large removal: its name, a node with the collection, the removal, the maximum number of rows

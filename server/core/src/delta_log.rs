@@ -183,17 +183,21 @@ pub fn missing(
     let mut found = Missing::default();
     let mut reached = have.clone();
     let mut bytes = 0;
+    // The dependencies at which the last scan of each origin has ended. Until they are met, another
+    // scan finds nothing, and each start of a node adds an origin.
+    let mut awaited = alloc::vec![VersionVector::default(); wanted.len()];
     loop {
         let before = found.deltas.len();
-        for last in &wanted {
+        for (last, awaited) in wanted.iter().zip(&mut awaited) {
             let mut must_wait = false;
             let next = Dot::new(last.origin, reached.at(last.origin) + 1);
-            if next.seq > last.seq {
+            if next.seq > last.seq || !reached.includes(awaited) {
                 continue;
             }
             rows::scan_deltas(disk, shard, next, &mut |delta| {
                 must_wait = !reached.includes(&delta.deps);
                 if must_wait {
+                    *awaited = delta.deps;
                     return ControlFlow::Break(());
                 }
                 bytes += delta.size();
