@@ -61,6 +61,15 @@ fn secede(lab: &mut Lab, at: usize) {
     pass(lab, 20_000, &[at]);
 }
 
+/// Changes the map of a node that is alone, until it has an epoch.
+fn raise_epoch(lab: &mut Lab, at: usize, epoch: u64) {
+    for number in lab.members[at].node.map().expect("a map").epoch + 1..=epoch {
+        let order = Vec::from_iter((number % 2 == 0).then_some(LeaderEntry::Node(node_id(at))));
+        lab.step(at, Input::Command { id: RequestId(1), command: ClusterCommand::Leaders(order) });
+        pass(lab, 1_000, &[]);
+    }
+}
+
 #[test]
 fn an_heir_waits_for_the_sales_that_a_node_has_made_on_an_empty_disk() {
     let lab = &mut cluster(3);
@@ -87,6 +96,30 @@ fn an_heir_waits_for_the_sales_that_a_node_has_made_on_an_empty_disk() {
 }
 
 #[test]
+fn an_heir_waits_while_the_removed_node_runs_in_another_cluster() {
+    let lab = &mut cluster(3);
+    lab.write_as(0, "tv", Type::Bounded, increment(9));
+    lab.exchange();
+    secede(lab, 2);
+    place(lab, 2, Copies::anywhere(1));
+    // With a lower epoch, the heir would wait for it to learn the holders.
+    raise_epoch(lab, 2, 30);
+    place(lab, 0, Copies::anywhere(3));
+    (0..2).for_each(|peer| lab.reconnect(2, peer));
+    pass(lab, 5_000, &[]);
+    let command = ClusterCommand::Remove { node: node_id(2), if_epoch: 1_000 };
+    lab.step(0, Input::Command { id: RequestId(1), command });
+    pass(lab, 20_000, &[]);
+    let heir = &lab.members[0].node;
+    assert!(heir.rivals().eq([node_id(2)]) && heir.map().expect("a map").removed.contains_key(&node_id(2)));
+    assert!(!succeeds(lab, 0, &increment(-7), &[]), "it has taken rights that n3 may spend");
+
+    cut_off(lab, 2);
+    pass(lab, 20_000, &[2]);
+    assert!(succeeds(lab, 0, &increment(-9), &[2]));
+}
+
+#[test]
 fn a_level_does_not_count_a_node_of_another_cluster_with_the_same_epoch() {
     let lab = &mut cluster(3);
     let epoch = place(lab, 0, Copies::anywhere(3));
@@ -94,11 +127,7 @@ fn a_level_does_not_count_a_node_of_another_cluster_with_the_same_epoch() {
     lab.write(1, "name", put("ada"));
     lab.carry(1, 2);
     secede(lab, 2);
-    for number in lab.members[2].node.map().expect("a map").epoch + 1..epoch {
-        let order = Vec::from_iter((number % 2 == 0).then_some(LeaderEntry::Node(node_id(2))));
-        lab.step(2, Input::Command { id: RequestId(1), command: ClusterCommand::Leaders(order) });
-        pass(lab, 1_000, &[]);
-    }
+    raise_epoch(lab, 2, epoch - 1);
     assert_eq!(place(lab, 2, Copies::anywhere(1)), epoch);
 
     for (peer, is_met) in [(2, false), (1, true)] {

@@ -208,7 +208,7 @@ fn a_clock_that_jumps_before_a_gateway_has_joined_is_no_violation() {
 }
 
 #[test]
-fn a_sale_at_a_node_that_another_cluster_has_removed_is_no_violation() {
+fn nobody_inherits_the_rights_of_a_removed_node_that_sells_in_another_cluster() {
     let options = Options { nodes_max: 3, redis: true, queues: true, ..Options::default() };
     run_one(18_720_172, &Options { shop: true, placements: true, ..options });
 }

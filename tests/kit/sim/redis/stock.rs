@@ -141,18 +141,9 @@ impl Simulation {
             let author = self.author(at, shard);
             let dot = Dot::new(author, self.made(at, shard, author));
             self.redis.shops.items[item].changes.push((dot, amount));
-            self.redis.shops.items[item].is_excused |= amount < 0 && self.is_removed_by_other_cluster(at);
             self.figures.sales += u64::from(amount < 0);
         }
         Ok(())
-    }
-
-    /// True if a cluster with another founder has removed a node, which does not obey that. Its
-    /// sales can arrive there before [`Simulation::excuse_outsiders`] looks again.
-    fn is_removed_by_other_cluster(&self, at: usize) -> bool {
-        let founder = self.machines[at].map().lineage.founder;
-        let mut maps = self.machines.iter().map(|machine| machine.map());
-        maps.any(|map| map.lineage.founder != founder && map.removed.contains_key(&node_id(at)))
     }
 
     /// Reads a counter, and judges its value.

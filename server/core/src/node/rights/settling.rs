@@ -71,12 +71,14 @@ impl SettlingRound {
     }
 }
 
-/// Tells for each connected data node if the map lists its disk, as far as that is known.
+/// Tells for each connected data node if the map lists its disk, as far as that is known. A removed
+/// node counts while it is in another cluster: it ignores its removal, and spends its rights.
 fn admissions(membership: &Membership) -> impl Iterator<Item = Option<bool>> {
-    let has_data = |peer: &NodeId| membership.role_of(*peer) == Role::Data && !membership.is_removed(*peer);
+    let is_rival = |peer| membership.coordinator().is_some_and(|it| it.rivals().any(|rival| rival == peer));
     membership
         .connected()
-        .filter(has_data)
+        .filter(|peer| membership.role_of(*peer) == Role::Data)
+        .filter(move |peer| !membership.is_removed(*peer) || is_rival(*peer))
         .filter_map(|peer| Some(membership.coordinator()?.has_admitted(peer)))
 }
 
