@@ -42,6 +42,7 @@ use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use stop::StopReason;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -285,19 +286,6 @@ fn close(supervisor: Supervisor, threads: Threads, peers: PeersThread, rocks: Ro
     Ok(())
 }
 
-/// The reason why a node stops.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StopReason {
-    /// SIGTERM or SIGINT.
-    Signal,
-    /// A thread has ended, or another process has the node's name.
-    Failure,
-    /// The database is damaged, and peers may have its data.
-    Damage,
-    /// The node is empty, and has met a cluster that is older than hash tags.
-    Untagged,
-}
-
 /// Supervises a running node: updates metrics, and watches the disk, the threads and damaged data.
 struct Supervisor {
     service: Service,
@@ -383,7 +371,7 @@ impl Supervisor {
             reason = self.wait_for_stop(signals, ended) => Ok(reason),
             Err(error) = bootstrap.run() => Err(error),
         };
-        stop::stop(&self.service, listener, matches!(reason, Ok(StopReason::Signal))).await;
+        stop::stop(&self.service, listener, *reason.as_ref().unwrap_or(&StopReason::Failure)).await;
         reason
     }
 

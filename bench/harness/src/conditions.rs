@@ -20,7 +20,7 @@ mod disk;
 mod operator;
 mod size;
 
-pub use disk::{Disk, SLOW_READ, SLOW_SYNC, fill_disk, hang_disk, slow_disk, start_with_disks};
+pub use disk::{Disk, SLOW_READ, SLOW_SYNC, break_disk, fill_disk, hang_disk, slow_disk, start_with_disks};
 pub use operator::{OperatorView, look};
 pub use size::{Size, enlarge, fill_queue};
 

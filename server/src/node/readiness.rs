@@ -4,7 +4,7 @@
 use arc_swap::ArcSwapOption;
 use meridian_core::bootstrap::Hindrance;
 use meridian_core::node::Lack;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
 /// The reason why the node does not serve.
@@ -16,6 +16,8 @@ pub struct Readiness {
     /// True once this run has learned that the cluster knows the node with another disk.
     has_lost_disk: watch::Sender<bool>,
     lack: ArcSwapOption<Lack>,
+    /// The reason once the node has begun to stop. It replaces the hindrance.
+    stop: OnceLock<&'static str>,
 }
 
 impl Readiness {
@@ -24,9 +26,10 @@ impl Readiness {
         self.hindrance.load().as_deref().map(|(hindrance, _)| *hindrance)
     }
 
-    /// Returns the hindrance as a sentence that says what to do.
+    /// Returns the stop or the hindrance as a sentence that says what to do.
     pub fn reason(&self) -> Option<String> {
-        self.hindrance.load().as_deref().map(|(_, reason)| reason.clone())
+        let hindrance = || self.hindrance.load().as_deref().map(|(_, reason)| reason.clone());
+        self.stop.get().map(ToString::to_string).or_else(hindrance)
     }
 
     /// Returns the number of shards whose loss waits for the consent of an operator.
@@ -51,6 +54,10 @@ impl Readiness {
         if self.lack.load().as_deref() != lack.as_ref() {
             self.lack.store(lack.map(Arc::new));
         }
+    }
+
+    pub(crate) fn set_stopping(&self, reason: &'static str) {
+        self.stop.set(reason).expect("a node stops once");
     }
 
     pub(crate) fn set_hindrance(&self, hindrance: Option<(Hindrance, String)>) {

@@ -17,6 +17,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 const WORKERS_TIME_MAX: Duration = Duration::from_millis(1_500);
 /// Maximum time for open requests. Then their connections are closed.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(7);
+/// The same after a failure. Requests that wait for the driver would get no answer any more.
+const FAILED_DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
 /// Maximum time from the signal until the node gives up handing over its writes.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(9);
 /// Maximum time from the signal until the node gives up its last flush. On a slow disk the jobs of
@@ -29,6 +31,19 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The reason why a node stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopReason {
+    /// SIGTERM or SIGINT.
+    Signal,
+    /// A thread has ended, the bootstrap has failed, or another process has the node's name.
+    Failure,
+    /// The database is damaged, and peers may have its data.
+    Damage,
+    /// The node is empty, and has met a cluster that is older than hash tags.
+    Untagged,
+}
+
 /// The deltas of this node that its peers lack.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Undelivered {
@@ -39,7 +54,14 @@ struct Undelivered {
 }
 
 /// Waits for open requests. After a signal, also hands the node's duties over to its peers.
-pub(super) async fn stop(service: &Service, listener: Listener, is_planned: bool) {
+pub(super) async fn stop(service: &Service, listener: Listener, reason: StopReason) {
+    let (text, drain_time) = match reason {
+        StopReason::Signal => ("it is stopping", DRAIN_TIME_MAX),
+        StopReason::Damage | StopReason::Untagged => ("it is restarting: read its log", DRAIN_TIME_MAX),
+        StopReason::Failure => ("it is stopping after an error: read its log", FAILED_DRAIN_TIME_MAX),
+    };
+    service.node.membership().readiness().set_stopping(text);
+    let is_planned = reason == StopReason::Signal;
     let deadline = Instant::now() + HANDOVER_TIME_MAX;
     if is_planned && timeout(WORKERS_TIME_MAX, service.state.pops.close()).await.is_err() {
         tracing::warn!("workers may not have recorded their last tasks within {WORKERS_TIME_MAX:?}");
@@ -51,8 +73,8 @@ pub(super) async fn stop(service: &Service, listener: Listener, is_planned: bool
             tracing::warn!("no other voter has taken over within {OFFICE_TIME_MAX:?}");
         }
     };
-    if !tokio::join!(listener.drain(DRAIN_TIME_MAX), retire).0 {
-        tracing::warn!("closed connections whose requests took longer than {DRAIN_TIME_MAX:?}");
+    if !tokio::join!(listener.drain(drain_time), retire).0 {
+        tracing::warn!("closed connections whose requests took longer than {drain_time:?}");
     }
     if is_planned && service.state.is_gateway() {
         leave::leave(service).await;

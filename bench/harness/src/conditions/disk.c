@@ -1,5 +1,5 @@
-// A disk that is slow, hangs or is full, for LD_PRELOAD on 64-bit Linux. It affects only the files
-// below $DISK_DIRECTORY. The file $DISK_STATE holds a `struct state`, which disk.rs reads and
+// A disk that is slow, hangs, fails or is full, for LD_PRELOAD on 64-bit Linux. It affects only the
+// files below $DISK_DIRECTORY. The file $DISK_STATE holds a `struct state`, which disk.rs reads and
 // changes while the process runs.
 
 #define _GNU_SOURCE
@@ -28,7 +28,7 @@
 
 // The fields are in the order of `Field` in disk.rs.
 struct state {
-    _Atomic uint64_t sync_us, read_us;
+    _Atomic uint64_t sync_us, read_us, is_broken;
     // While `is_limited`, the files may grow by `free_bytes` from `used_bytes`. The library
     // measures `used_bytes` if it is 0.
     _Atomic uint64_t is_limited, free_bytes, used_bytes;
@@ -72,15 +72,15 @@ static void delay(int file, const char *suffix, _Atomic uint64_t *time_us, _Atom
     }
 }
 
-int fsync(int file) {
+static int sync_with(long call, int file) {
     delay(file, state->suffix, &state->sync_us, &state->delayed_syncs);
-    return syscall(SYS_fsync, file);
+    if (!state->is_broken || !is_affected(file, "")) return syscall(call, file);
+    errno = EIO;
+    return -1;
 }
 
-int fdatasync(int file) {
-    delay(file, state->suffix, &state->sync_us, &state->delayed_syncs);
-    return syscall(SYS_fdatasync, file);
-}
+int fsync(int file) { return sync_with(SYS_fsync, file); }
+int fdatasync(int file) { return sync_with(SYS_fdatasync, file); }
 
 // The ranges that this thread has read ahead, by file descriptor. A compaction pays once for each
 // range, as on a real disk, and not for each block.

@@ -1,5 +1,5 @@
-//! Disks that are slow, hang or are full. The node preloads the library `disk.c`, so the binary
-//! needs no switch. Only Linux can do that.
+//! Disks that are slow, hang, fail or are full. The node preloads the library `disk.c`, so the
+//! binary needs no switch. Only Linux can do that.
 
 use crate::cluster::{Cluster, ClusterBuilder};
 use crate::node::NodeProcess;
@@ -29,6 +29,7 @@ pub struct Disk {
 enum Field {
     SyncUs,
     ReadUs,
+    IsBroken,
     IsLimited,
     FreeBytes,
     UsedBytes,
@@ -69,6 +70,16 @@ pub fn slow_disk(node: &NodeProcess, sync: Duration, read: Duration) -> Result<D
 pub fn hang_disk(node: &NodeProcess, suffix: &str) -> Result<Disk> {
     let disk = Disk::of(node)?;
     disk.delay_syncs(suffix, u64::MAX)?;
+    Ok(disk)
+}
+
+/// Lets every sync fail with `EIO` until [`Disk::heal`].
+///
+/// # Errors
+/// If the node has no [`Disk`].
+pub fn break_disk(node: &NodeProcess) -> Result<Disk> {
+    let disk = Disk::of(node)?;
+    disk.set(Field::IsBroken, 1)?;
     Ok(disk)
 }
 
@@ -115,7 +126,8 @@ impl Disk {
     /// # Errors
     /// If the state cannot be written.
     pub fn heal(&self) -> Result<()> {
-        [Field::SyncUs, Field::ReadUs, Field::IsLimited].into_iter().try_for_each(|field| self.set(field, 0))
+        let faults = [Field::SyncUs, Field::ReadUs, Field::IsBroken, Field::IsLimited];
+        faults.into_iter().try_for_each(|field| self.set(field, 0))
     }
 
     /// Returns the number of syncs that have begun to wait.
