@@ -118,6 +118,26 @@ fn restore_over_many_counters(node: &NodeProcess, scratch: &Scratch) -> String {
 }
 
 #[test]
+fn a_context_from_before_a_restore_deletes_no_restored_value() {
+    let scratch = Scratch::new("backup-contexts");
+    let (old, new) = (start(&scratch, "old", "2"), start(&scratch, "new", "2"));
+    let backup = folder(&scratch, "backup");
+    let context = send(&old, "PUT", "/v1/kv/b/k", "v").context();
+    summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
+    for node in [&old, &new] {
+        summary(node.cli(&["restore", "--from", &backup, "--yes"]).output().unwrap());
+        let delete = |context: &str| {
+            node.request("DELETE", "/v1/kv/b/k", &[("meridian-context", context)], b"").unwrap().status
+        };
+        assert_eq!(delete(&context), 204);
+        let read = node.get("/v1/kv/b/k").unwrap();
+        assert_eq!(read.text(), "v");
+        assert_eq!(delete(&read.context()), 204);
+        assert_eq!(node.get("/v1/kv/b/k").unwrap().status, 404);
+    }
+}
+
+#[test]
 fn an_interrupted_backup_leaves_no_files() {
     let scratch = Scratch::new("backup-interrupted");
     let (node, backup) = (start(&scratch, "node", "1024"), folder(&scratch, "backup"));

@@ -8,8 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -143,12 +142,7 @@ fn timed_a_node_with_a_slow_disk_and_a_slow_client_stops_within_ten_seconds() ->
     let node = &mut cluster.nodes[0];
     assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], b"kept")?.status, 204);
     let disk = slow_disk(node, SLOW_SYNC, Duration::ZERO)?;
-    // The node asks for the body, and never gets it.
-    let mut slow = TcpStream::connect(node.address())?;
-    slow.write_all(
-        b"PUT /v1/kv/b/k HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n",
-    )?;
-    slow.read_exact(&mut [0])?;
+    let _open = node.begin_put()?;
     let began = std::time::Instant::now();
     assert!(node.terminate()?.success(), "{}", node.log());
     assert!((7..10).contains(&began.elapsed().as_secs()), "{:?}: {}", began.elapsed(), node.log());

@@ -165,6 +165,21 @@ fn a_flipped_bit_in_a_table_is_repaired_while_clients_read() {
 }
 
 #[test]
+fn a_cluster_is_not_healthy_while_a_damaged_node_waits_to_restart() {
+    let scratch = Scratch::new("damage-status");
+    let (mut cluster, content) = with_damaged_heads(&scratch, &["--hold-version"]);
+    cluster.nodes[N3].restart().unwrap();
+    let node = &cluster.nodes[N3];
+    let open = node.begin_put().unwrap();
+    assert!(!lists_all(node, &content));
+    let problem = "n3 answers no requests for keys: it is restarting: read its log";
+    let status = cluster.nodes[0].wait_status(|status| status["problems"].to_string().contains(problem));
+    assert_eq!(status.unwrap()["healthy"], false);
+    drop(open);
+    read_until_repaired(node, &content);
+}
+
+#[test]
 fn damage_found_by_a_listing_is_repaired() {
     let scratch = Scratch::new("damage-listing");
     let (mut cluster, content) = with_damaged_heads(&scratch, &[]);

@@ -1,7 +1,6 @@
 //! The status, its metrics and `/readyz` say when it is not safe to stop a node, and why.
 
 use meridian_harness::conditions::{Disk, break_disk, hang_disk, start_with_disks};
-use meridian_harness::http::Client;
 use meridian_harness::{Cluster, NodeProcess, Program, Scratch, Signal, copy_directory, wait_until};
 use serde_json::Value as Json;
 use std::fs;
@@ -143,7 +142,7 @@ fn a_cluster_is_not_healthy_while_a_node_is_stopping() {
     let scratch = Scratch::new("health-stopping");
     let cluster = Cluster::start_with(scratch.path(), 3, &["--shards=8"]).unwrap();
     reports_health(&cluster.nodes[0]);
-    let mut open = begin_request(&cluster.nodes[2]);
+    let mut open = cluster.nodes[2].begin_put().unwrap();
     cluster.nodes[2].process().unwrap().signal(Signal::TERM).unwrap();
     reports(&cluster.nodes[0], "problems", "n3 answers no requests for keys: it is stopping");
     open.send(b"v").unwrap();
@@ -159,29 +158,19 @@ fn a_node_whose_disk_fails_is_not_healthy_and_does_not_wait_for_its_requests() {
     let [asked, _, broken] = &mut cluster.nodes[..] else { panic!("three nodes") };
     assert_eq!(broken.request("PUT", "/v1/kv/t/before", &[], b"v").unwrap().status, 204);
     reports_health(asked);
-    let _open = begin_request(broken);
+    let _open = broken.begin_put().unwrap();
     let disk = break_disk(broken).unwrap();
     let put = broken.request("PUT", "/v1/kv/t/after", &[], b"v");
     assert!(!put.is_ok_and(|put| put.status < 500), "a write that is not synced gets no success");
     broken.wait_for_log("stopping: waiting for open requests");
     assert_eq!(asked.status().unwrap()["healthy"], false);
     broken.wait_for_log("closed connections whose requests took longer than 500ms");
+    assert_eq!(broken.wait_exit().unwrap().code(), Some(1), "{}", broken.log());
     broken.wait_for_log("Input/output error");
-    broken.kill().unwrap();
     disk.heal().unwrap();
     broken.restart().unwrap();
     assert_eq!(broken.get("/v1/kv/t/before").unwrap().text(), "v");
     reports_health(asked);
-}
-
-/// Begins a PUT, for whose one byte the node then waits.
-fn begin_request(node: &NodeProcess) -> Client {
-    let mut client = node.client().expect("the node listens");
-    let head =
-        "PUT /v1/kv/t/open HTTP/1.1\r\nhost: localhost\r\nexpect: 100-continue\r\ncontent-length: 1\r\n\r\n";
-    client.send(head.as_bytes()).expect("the connection is open");
-    assert_eq!(client.answer(true).expect("the node asks for the body").status, 100);
-    client
 }
 
 /// Waits until a field of the status, as JSON, contains a text.

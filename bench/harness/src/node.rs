@@ -1,11 +1,13 @@
 //! A node as a process: the released binary, with its own directory and ports.
 
+mod waits;
+
 use crate::http::{Answer, Client};
 use crate::ports;
 use crate::process::{Process, Signal};
 use crate::program::{Program, binary};
 use crate::resp::Connection;
-use crate::wait::{Deadline, eventually, wait_until};
+use crate::wait::{Deadline, wait_until};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value as Json;
 use std::ffi::{OsStr, OsString};
@@ -219,7 +221,15 @@ impl NodeProcess {
     /// If the node keeps running.
     pub fn refuses_to_start(&mut self) -> Result<(ExitStatus, String)> {
         self.spawn()?;
-        Ok((self.take_process()?.wait()?, self.log()))
+        Ok((self.wait_exit()?, self.log()))
+    }
+
+    /// Waits until the process exits by itself. Returns its exit status.
+    ///
+    /// # Errors
+    /// If the node is not running, or does not exit.
+    pub fn wait_exit(&mut self) -> Result<ExitStatus> {
+        self.take_process()?.wait()
     }
 
     /// Kills the process, as a crash would. Returns its exit status.
@@ -298,6 +308,19 @@ impl NodeProcess {
     /// If the node does not listen.
     pub fn client(&self) -> Result<Client> {
         Client::connect(self.address)
+    }
+
+    /// Begins a PUT of `t/open` on a new connection. The node then waits for its body of one byte.
+    ///
+    /// # Errors
+    /// If the node does not ask for the body.
+    pub fn begin_put(&self) -> Result<Client> {
+        let mut client = self.client()?;
+        client.send(b"PUT /v1/kv/t/open HTTP/1.1\r\nhost: localhost\r\n")?;
+        client.send(b"expect: 100-continue\r\ncontent-length: 1\r\n\r\n")?;
+        let answer = client.answer(true)?;
+        ensure!(answer.status == 100, "{} answers {} before the body", self.name, answer.status);
+        Ok(client)
     }
 
     /// Connects to the Redis port, and waits until it answers neither `LOADING` nor `TRYAGAIN`.
@@ -425,69 +448,6 @@ impl NodeProcess {
             Some("true") => self.request_as_admin("GET", target, ""),
             _ => self.get(target),
         }
-    }
-}
-
-// -- waits. The node need not listen yet ---------------------------------------------------------
-
-impl NodeProcess {
-    /// Waits until the node says that the cluster is healthy.
-    ///
-    /// # Errors
-    /// After [`PATIENCE`](crate::PATIENCE), with the last status.
-    pub fn wait_healthy(&self) -> Result<()> {
-        self.wait_status(|status| status["healthy"] == true).map(drop)
-    }
-
-    /// Waits until the node is connected to exactly this number of others.
-    ///
-    /// # Errors
-    /// After [`PATIENCE`](crate::PATIENCE), with the last status.
-    pub fn wait_connected(&self, count: usize) -> Result<()> {
-        self.wait_status(|status| members(status).filter(|it| it["state"] == "connected").count() == count)
-            .map(drop)
-    }
-
-    /// Waits until the status fulfills a condition, and returns it.
-    ///
-    /// # Errors
-    /// After [`PATIENCE`](crate::PATIENCE), with the last status.
-    pub fn wait_status(&self, mut is_so: impl FnMut(&Json) -> bool) -> Result<Json> {
-        eventually(|| {
-            let status = self.status()?;
-            ensure!(is_so(&status), "the status of {} is {status}", self.name);
-            Ok(status)
-        })
-    }
-
-    /// Waits until the answer to a GET contains a text.
-    ///
-    /// # Panics
-    /// After [`PATIENCE`](crate::PATIENCE).
-    #[track_caller]
-    pub fn wait_for(&self, target: &str, text: &str) {
-        let seen = || self.monitor(target).map(|answer| answer.text());
-        let failure = || format!("no {text} in {target} at {}: {:?}\n{}", self.name, seen(), self.log());
-        wait_until(|| seen().is_ok_and(|seen| seen.contains(text)), failure);
-    }
-
-    /// Waits until the log contains a text.
-    ///
-    /// # Panics
-    /// After [`PATIENCE`](crate::PATIENCE).
-    #[track_caller]
-    pub fn wait_for_log(&self, text: &str) {
-        wait_until(|| self.log().contains(text), || format!("no {text:?} in {}", self.log()));
-    }
-
-    /// Waits until the value of a metric fulfills a condition.
-    ///
-    /// # Panics
-    /// After [`PATIENCE`](crate::PATIENCE).
-    #[track_caller]
-    pub fn wait_for_metric(&self, name: &str, is_so: impl Fn(u64) -> bool) {
-        let failure = || format!("{name} at {} is {:?}\n{}", self.name, self.metric(name), self.log());
-        wait_until(|| self.metric(name).is_ok_and(&is_so), failure);
     }
 }
 
