@@ -124,12 +124,13 @@ fn a_context_from_before_a_restore_deletes_no_restored_value() {
     let backup = folder(&scratch, "backup");
     let context = send(&old, "PUT", "/v1/kv/b/k", "v").context();
     summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
-    for node in [&old, &new] {
+    // The new cluster has another secret, so it refuses the context.
+    for (node, status) in [(&old, 204), (&new, 400)] {
         summary(node.cli(&["restore", "--from", &backup, "--yes"]).output().unwrap());
         let delete = |context: &str| {
             node.request("DELETE", "/v1/kv/b/k", &[("meridian-context", context)], b"").unwrap().status
         };
-        assert_eq!(delete(&context), 204);
+        assert_eq!(delete(&context), status);
         let read = node.get("/v1/kv/b/k").unwrap();
         assert_eq!(read.text(), "v");
         assert_eq!(delete(&read.context()), 204);
