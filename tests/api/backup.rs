@@ -1,5 +1,7 @@
 //! `meridian backup` and `meridian restore` between single nodes.
 
+mod series;
+
 use crate::transfer::{RECORDS, framed, import, summary};
 use meridian_harness::http::Answer;
 use meridian_harness::{Cluster, NodeProcess, Output, Program, Scratch, Signal, wait_until};
@@ -438,78 +440,5 @@ fn a_compressed_backup_is_small_and_restores_and_its_damage_is_found() {
     for bytes in [&whole[..whole.len() - 1], &flipped, &[&whole[..], b"x"].concat(), b""] {
         fs::write(&file, bytes).unwrap();
         refused(new.cli(&["restore", "--from", &backup, "--yes"]).output().unwrap(), "jsonl.zst is damaged");
-    }
-}
-
-#[test]
-fn a_worse_backup_replaces_no_better_one() {
-    let scratch = Scratch::new("backup-worse");
-    let node = start(&scratch, "node", "2");
-    send(&node, "PUT", "/v1/kv/b/k", "v");
-    let root = folder(&scratch, "all");
-    let add = |options: &str| {
-        let began =
-            summary(node.cli(&["backup", "--to", &root]).words(options).output().unwrap())["began"].take();
-        format!("{root}/{}", began.as_str().unwrap().replace(':', "-"))
-    };
-    let (good, broken) = (add("--keep=2"), add("--keep=2"));
-    fs::remove_file(format!("{broken}/shard-001.jsonl")).unwrap();
-    let third = add("--keep=2");
-    assert_eq!(listed(&root), [(good, true), (broken, false), (third, true)]);
-    let full = (add("--keep=1"), true);
-    let partial = (add("--keep=1 --without-tokens"), true);
-    assert_eq!(listed(&root), [full.clone(), partial]);
-    send(&node, "DELETE", "/v1/kv/b/k", "");
-    add("--keep=1");
-    assert!(listed(&root).contains(&full), "an empty backup has replaced one with a key");
-}
-
-#[test]
-fn a_schedule_outlasts_its_node_and_deletes_only_its_own_complete_backups() {
-    let scratch = Scratch::new("backup-series");
-    let mut node = start(&scratch, "node", "2");
-    send(&node, "PUT", "/v1/kv/b/k", "v");
-    let root = folder(&scratch, "all");
-    let inner = |name: &str| format!("{root}/{name}");
-    let add = |node: &NodeProcess, to: &str| {
-        let began = summary(node.cli(&["backup", "--keep=9", "--to", to]).output().unwrap())["began"].take();
-        format!("{to}/{}", began.as_str().unwrap().replace(':', "-"))
-    };
-    // These stay: one by hand, one of another cluster, a renamed one, and an incomplete one.
-    summary(node.cli(&["backup", "--to", &inner("2001-01-01T00-00-00Z")]).output().unwrap());
-    let foreign = add(&start(&scratch, "other", "1"), &root);
-    fs::rename(add(&node, &folder(&scratch, "aside")), inner("pinned")).unwrap();
-    fs::create_dir(inner("2002-01-01T00-00-00Z")).unwrap();
-    fs::write(inner("2002-01-01T00-00-00Z/backup.json"), "{}").unwrap();
-    let others = listed(&root);
-    assert!(others.len() == 4 && others.contains(&(foreign, true)) && !others[0].1, "{others:?}");
-
-    let mut schedule =
-        node.cli(&["backup", "--every=1s", "--keep=2", "--timeout=2s", "--to", &root]).start().unwrap();
-    let mut next = || serde_json::from_str::<Value>(&schedule.line().unwrap()).unwrap();
-    let first = next()["began"].as_str().unwrap().replace(':', "-");
-    (0..3).for_each(|_| assert_eq!(next()["keys"], 1));
-    node.terminate().unwrap();
-    schedule.wait_for_log("The next attempt");
-    node.restart().unwrap();
-    send(&node, "PUT", "/v1/kv/b/later", "v");
-    while !schedule.line().unwrap().contains(r#""keys":2"#) {}
-    let gauge = |name: &str| format!("meridian_backup_{name}_seconds{{place=\"{root}\"}}");
-    wait_until(|| node.metric(&gauge("time")).is_ok_and(|time| time > 0), || schedule.log());
-    schedule.signal(Signal::TERM).unwrap();
-    schedule.wait().unwrap();
-    let own = || -> Vec<_> { listed(&root).into_iter().filter(|folder| !others.contains(folder)).collect() };
-    assert!((2..=3).contains(&own().len()) && !fs::exists(inner(&first)).unwrap(), "{:?}", own());
-    assert!(own().iter().all(|(_, is_complete)| *is_complete) && listed(&root).len() == 4 + own().len());
-
-    // A start makes no backup that is not due, and tells the age of the newest.
-    let before = own();
-    let mut schedule = node.cli(&["backup", "--every=1h", "--keep=1", "--to", &root]).start().unwrap();
-    let metric = |name: &str| node.metric(&gauge(name)).unwrap();
-    wait_until(|| metric("due") == metric("time") + 7_200, || schedule.log());
-    schedule.kill().unwrap();
-    assert_eq!(own(), before);
-    for wrong in ["--keep=0", "--every=60", "--every=0s"] {
-        assert_eq!(node.cli(&["backup", wrong, "--to", &root]).output().unwrap().code(), Some(2), "{wrong}");
     }
 }
