@@ -5,14 +5,17 @@
 //! them take 5 minutes. `.cargo/config.toml` sets `ROCKSDB_LIB_DIR`, so `librocksdb-sys` itself
 //! compiles nothing.
 //!
-//! The archive is kept in the user's cache directory and is shared by all clones.
+//! The archive is kept in the user's cache directory and is shared by all clones. The quick build
+//! has an unoptimized one of its own.
 
-use anyhow::{Context as _, Result, ensure};
-use std::collections::hash_map::DefaultHasher;
+mod cache_key;
+#[path = "../src/config/memory_limit.rs"]
+mod memory_limit;
+
+use anyhow::{Context as _, Result};
 use std::env;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::hash::{Hash as _, Hasher as _};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -42,15 +45,18 @@ const UNUSED: [&str; 13] = [
     "utilities/transactions/",
 ];
 const USED: [&str; 1] = ["utilities/transactions/snapshot_checker.cc"];
-/// Free memory for each compiler, in KB. With less, fewer of them run.
-const JOB_MEMORY_KB: usize = 3 << 20;
+/// Free memory for each compiler. With less, fewer of them run.
+const JOB_MEMORY_BYTES: usize = 3 << 30;
 
 fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-changed=arc4random.cc");
     let sources = PathBuf::from(variable("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
-    let compiler = compiler(&sources)?;
+    let mut compiler = compiler()?;
     let cache = cache()?.join(key(&sources, &compiler)?);
+    // These paths differ between clones, so they are no part of the key.
+    compiler.includes([sources.join("rocksdb/include"), sources.join("rocksdb"), sources.clone()]);
+    compiler.include(variable("DEP_LZ4_INCLUDE")?);
     fs::create_dir_all(&cache)?;
     let archive = cache.join("librocksdb.a");
     // Another build may be compiling RocksDB right now: this one waits for it.
@@ -91,21 +97,19 @@ fn link_statically(compiler: &cc::Build, cache: &Path) -> Result<()> {
 }
 
 /// Returns the C++ compiler with the options that RocksDB's own build uses.
-fn compiler(sources: &Path) -> Result<cc::Build> {
+fn compiler() -> Result<cc::Build> {
+    // RocksDB's own build uses level 2, also where cargo uses level 3.
+    let level = if variable("OPT_LEVEL")? == "0" { 0 } else { 2 };
+    // `cc` tells cargo to run this script again when `CXXFLAGS` or a similar variable changes.
     let mut build = cc::Build::new();
     build
         .cpp(true)
         .std("c++20")
-        .opt_level(2)
+        .opt_level(level)
         .debug(false)
         .warnings(false)
-        .cargo_metadata(false)
         .flag("-include")
         .flag("cstdint")
-        .include(sources.join("rocksdb/include"))
-        .include(sources.join("rocksdb"))
-        .include(sources)
-        .include(variable("DEP_LZ4_INCLUDE")?)
         .define("LZ4", "1")
         .define("NDEBUG", "1")
         .define("HAVE_ALIGNED_NEW", None)
@@ -141,16 +145,10 @@ fn cache() -> Result<PathBuf> {
 
 /// Returns a name that changes with everything that the archive depends on.
 fn key(sources: &Path, compiler: &cc::Build) -> Result<String> {
-    let command = compiler.try_get_compiler()?;
-    let version = command.to_command().arg("--version").output()?;
-    ensure!(version.status.success(), "{} does not run", command.path().display());
-    let mut hasher = DefaultHasher::new();
-    version.stdout.hash(&mut hasher);
-    env::var("TARGET")?.hash(&mut hasher);
-    fs::read("build.rs")?.hash(&mut hasher);
-    fs::read("arc4random.cc")?.hash(&mut hasher);
+    let inputs = [env::var("TARGET")?, fs::read_to_string("build.rs")?, fs::read_to_string("arc4random.cc")?];
+    let hash = cache_key::hash(&compiler.try_get_compiler()?, &inputs)?;
     let version = sources.file_name().context("the sources lie in a directory")?.to_string_lossy();
-    Ok(format!("{version}-{:016x}", hasher.finish()))
+    Ok(format!("{version}-{hash:016x}"))
 }
 
 /// Compiles all groups and returns the archive.
@@ -189,10 +187,8 @@ fn yield_to_cargo() {
 
 /// Returns how many compilers fit into the free memory, as far as it is known.
 fn jobs_in_memory() -> usize {
-    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let available = memory.lines().find_map(|line| line.strip_prefix("MemAvailable:"));
-    let kilobytes = available.and_then(|value| value.split_whitespace().next()?.parse::<usize>().ok());
-    kilobytes.map_or(JOBS_MAX, |kilobytes| kilobytes / JOB_MEMORY_KB)
+    let free = memory_limit::bytes("MemAvailable", &|path| fs::read_to_string(path).ok());
+    free.map_or(JOBS_MAX, |bytes| bytes / JOB_MEMORY_BYTES)
 }
 
 /// Writes files that include the sources, about the same number each.

@@ -1,1 +1,5 @@
 //! Links RocksDB, which `build.rs` compiles. The `rocksdb` crate has the Rust interface.
+
+// It is a part of the build script, whose own tests cargo does not run.
+#[cfg(test)]
+mod cache_key;

@@ -1,5 +1,6 @@
 //! The default size of the cache, which follows from the memory that the process may use.
 
+use super::memory_limit;
 use std::fs;
 use std::path::Path;
 
@@ -16,28 +17,7 @@ pub(super) fn cache_bytes() -> usize {
 
 /// Returns that default for the files of a system. Any of them may be missing.
 pub(super) fn cache_bytes_of(read: &dyn Fn(&Path) -> Option<String>) -> usize {
-    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
-        let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-        line.split_whitespace().next()?.parse::<usize>().ok()?.checked_mul(1024)
-    });
-    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    let limits = groups.lines().filter_map(|line| group_limit(line, read));
-    (limits.chain(machine).min().unwrap_or(0) / CACHE_PART).max(CACHE_BYTES_MIN)
-}
-
-/// Returns the lowest limit of the control group in a line of `/proc/self/cgroup`, and of the
-/// groups above it. In a container only the topmost directory may exist.
-fn group_limit(line: &str, read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
-    let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
-    let (root, files) = match controllers {
-        "" => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..]),
-        "memory" => ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"][..]),
-        _ => return None,
-    };
-    let directories = Path::new(group).ancestors().map(|group| Path::new(root).join(group));
-    let paths = directories.flat_map(|directory| files.iter().map(move |file| directory.join(file)));
-    // A group without a limit has the word `max`.
-    paths.filter_map(|path| read(&path)?.trim().parse().ok()).min()
+    (memory_limit::bytes("MemTotal", read).unwrap_or(0) / CACHE_PART).max(CACHE_BYTES_MIN)
 }
 
 #[cfg(test)]
@@ -65,5 +45,18 @@ mod tests {
         ] {
             assert_eq!(cache_mib(&[machine, groups, unlimited, (file, limit)]), expected, "{file}");
         }
+    }
+
+    #[test]
+    fn the_free_memory_of_a_container_is_at_most_its_limit() {
+        let read = |path: &Path| match path.to_str()? {
+            "/proc/meminfo" => Some("MemTotal: 67108864 kB\nMemAvailable: 33554432 kB\n".into()),
+            "/proc/self/cgroup" => Some("0::/\n".into()),
+            "/sys/fs/cgroup/memory.max" => Some("4294967296\n".into()),
+            _ => None,
+        };
+        assert_eq!(memory_limit::bytes("MemAvailable", &read), Some(4 << 30));
+        let on_the_host = |path: &Path| if path.starts_with("/sys") { None } else { read(path) };
+        assert_eq!(memory_limit::bytes("MemAvailable", &on_the_host), Some(32 << 30));
     }
 }

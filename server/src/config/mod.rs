@@ -12,6 +12,7 @@
 mod clean;
 mod given;
 mod memory;
+mod memory_limit;
 mod options;
 mod parse;
 mod sources;
