@@ -99,14 +99,29 @@ pub(crate) fn resolve(urls: &[String]) -> anyhow::Result<Vec<Node>> {
 }
 
 /// Reads the version of a node from its metrics; `None` if there is none.
-pub(crate) fn version(node: &Node) -> Option<String> {
+///
+/// # Errors
+/// The node is unoptimized, like those of `make dev`.
+pub(crate) fn version(node: &Node) -> anyhow::Result<Option<String>> {
     let request = format!("GET /metrics HTTP/1.1\r\nhost: {}\r\n\r\n", node.authority);
-    let version = async {
+    let metrics = async {
         let mut connection = Connection::new(node.address);
         let response = connection.send(request.as_bytes()).await.ok()?;
-        version_in(str::from_utf8(response.body).ok()?).map(String::from)
+        str::from_utf8(response.body).ok().map(String::from)
     };
-    runtime().ok()?.block_on(async { timeout(Duration::from_secs(5), version).await.ok()? })
+    let metrics = runtime()?.block_on(async { timeout(Duration::from_secs(5), metrics).await.ok()? });
+    let Some(metrics) = metrics else { return Ok(None) };
+    if is_unoptimized(&metrics) {
+        bail!(
+            "cannot measure {}: it is unoptimized; `make build` builds the binary that ships",
+            node.authority
+        );
+    }
+    Ok(version_in(&metrics).map(String::from))
+}
+
+fn is_unoptimized(metrics: &str) -> bool {
+    metrics.lines().any(|line| line == "meridian_unoptimized 1")
 }
 
 fn version_in(metrics: &str) -> Option<&str> {
@@ -482,6 +497,8 @@ mod tests {
         let metrics = "# TYPE meridian_info gauge\nmeridian_info{version=\"0.1.0\",node=\"n1\"} 1\n";
         assert_eq!(version_in(metrics), Some("0.1.0"));
         assert_eq!(version_in("x"), None);
+        assert!(is_unoptimized(&format!("{metrics}meridian_unoptimized 1\n")));
+        assert!(!is_unoptimized(metrics) && !is_unoptimized("meridian_unoptimized 0\n"));
     }
 
     #[test]

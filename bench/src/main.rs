@@ -83,8 +83,8 @@ fn run(options: RunOptions) -> anyhow::Result<bool> {
     let nodes = load::resolve(&options.endpoints)?;
     let endpoints = nodes
         .iter()
-        .map(|node| Endpoint { url: format!("http://{}", node.authority), version: load::version(node) })
-        .collect();
+        .map(|node| Ok(Endpoint { url: format!("http://{}", node.authority), version: load::version(node)? }))
+        .collect::<anyhow::Result<_>>()?;
     let loaded = if plan.reads_registers() && !options.no_load {
         Some(load::keys(&plan, &options, &nodes)?)
     } else {

@@ -50,7 +50,7 @@ pub(crate) struct WatchOptions {
 #[derive(Args)]
 pub(crate) struct TransferOptions {
     /// The binary `meridian`.
-    #[arg(long)]
+    #[arg(long, value_parser = measurable)]
     pub(crate) bin: PathBuf,
     /// Number of keys. Each has a value of 100 bytes, and needs about 1 kB in TMPDIR.
     #[arg(long, default_value_t = 1_000_000)]
@@ -133,7 +133,7 @@ Example:
 #[derive(Args)]
 pub(crate) struct StallOptions {
     /// A binary to compare with, like that of the last release.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = measurable)]
     pub(crate) old: Option<PathBuf>,
     /// The parts to run.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "slow-reads,large-work")]
@@ -155,7 +155,7 @@ pub(crate) enum StallPart {
 #[derive(Args)]
 pub(crate) struct BaselineOptions {
     /// The binary to compare with, like that of the last release.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = measurable)]
     pub(crate) old: PathBuf,
     #[command(flatten)]
     pub(crate) common: CeilingOptions,
@@ -224,7 +224,7 @@ impl PeerOptions {
 #[derive(Args, Clone, Debug, Serialize)]
 pub(crate) struct CeilingOptions {
     /// The binary `meridian`. `meridian-ceiling` must be in the same directory.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = measurable)]
     #[serde(skip)]
     pub(crate) bin: PathBuf,
     /// Parent of the temporary directory, on the disk to measure. The default is that of the
@@ -417,6 +417,11 @@ fn rate(text: &str) -> Result<f64, String> {
 
 fn seconds<S: Serializer>(duration: &Duration, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_f64(duration.as_secs_f64())
+}
+
+/// Parses the path of a binary of Meridian, which must be optimized.
+fn measurable(path: &str) -> Result<PathBuf, String> {
+    meridian_harness::optimized(path.as_ref()).map_err(|error| format!("{error:#}"))
 }
 
 #[cfg(test)]

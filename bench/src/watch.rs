@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// Measures, and prints the result.
 pub(crate) fn run(options: &WatchOptions) -> Result<()> {
     let nodes = load::resolve(std::slice::from_ref(&options.endpoint))?;
+    // It refuses an unoptimized node.
+    load::version(&nodes[0])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let mut times = runtime.block_on(measure(&nodes[0], options))?;
     times.sort_unstable();

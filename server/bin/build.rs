@@ -1,5 +1,5 @@
-//! Finds the commit for `--version`, and links the check of the processor, `processor.c`, into the
-//! binaries for Linux on x86-64.
+//! Finds the commit and the level of optimization for `--version`, and links the check of the
+//! processor, `processor.c`, into the binaries for Linux on x86-64.
 
 use std::env;
 use std::error::Error;
@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-env-changed=SOURCE_COMMIT");
     let given = env::var("SOURCE_COMMIT").ok().filter(|commit| !commit.is_empty());
     println!("cargo::rustc-env=COMMIT={}", given.or_else(checked_out).as_deref().unwrap_or("unknown commit"));
+    println!("cargo::rustc-env=OPTIMIZATION={}", env::var("OPT_LEVEL")?);
     println!("cargo::rerun-if-changed=processor.c");
     if env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64" && env::var("CARGO_CFG_TARGET_OS")? == "linux" {
         // Nothing refers to the check, so the linker would not take it from an archive.

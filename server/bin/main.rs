@@ -18,6 +18,8 @@ use mimalloc as _;
 const FAILED: u8 = 1;
 /// Exit code after wrong usage.
 const BAD_USAGE: u8 = 2;
+/// True in the quick build, which nobody should measure or deploy.
+const IS_UNOPTIMIZED: bool = matches!(env!("OPTIMIZATION").as_bytes(), b"0");
 
 fn main() -> ExitCode {
     let mut words = env::args_os().skip(1);
@@ -25,7 +27,7 @@ fn main() -> ExitCode {
         return gate::run(words).map_or_else(|error| fail(FAILED, error), |()| ExitCode::from(FAILED));
     }
     // Only this crate knows the commit, so that a new one compiles no library again.
-    let command = cli::command().version(cli::version_of(env!("COMMIT")));
+    let command = cli::command().version(cli::version_of(env!("COMMIT"), IS_UNOPTIMIZED));
     let matches = command.get_matches_from(cli::arrange(env::args_os().collect()));
     let (name, matches) = matches.subcommand().expect("clap requires one");
     match name {
@@ -39,7 +41,7 @@ fn main() -> ExitCode {
 
 fn start(matches: &ArgMatches) -> ExitCode {
     match settings(matches).and_then(Settings::config) {
-        Ok(config) => exit(run::run(config)),
+        Ok(config) => exit(run::run(config, IS_UNOPTIMIZED)),
         Err(error) => fail(BAD_USAGE, error),
     }
 }

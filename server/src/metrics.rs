@@ -180,6 +180,7 @@ metrics! {
     strong_bytes_max: Gauge = "meridian_strong_max_bytes", "Limit of the bytes of strong keys and leases";
     recovered: Counter = "meridian_recovered_deltas_total", "Deltas recovered from damaged databases";
     unreadable: Gauge = "meridian_unreadable_rows", "Unreadable rows in the logs of damaged databases";
+    unoptimized: Gauge = "meridian_unoptimized", "1 if the binary is a quick build, whose speed says nothing";
 }
 
 /// A kind of metric. A new one has the value 0.

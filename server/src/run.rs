@@ -57,11 +57,14 @@ const TICK_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The error because of which the node could not start, or had to stop.
-pub fn run(config: Config) -> anyhow::Result<()> {
+pub fn run(config: Config, is_unoptimized: bool) -> anyhow::Result<()> {
     log::init(&config)?;
+    if is_unoptimized {
+        tracing::warn!("this binary is unoptimized and slow: use `make build` to measure or deploy Meridian");
+    }
     huge_pages::hold_back();
     clock::set_ahead(config.fault_clock_ahead.unwrap_or_default());
-    if run_once(&config)? { Err(restart()) } else { Ok(()) }
+    if run_once(&config, is_unoptimized)? { Err(restart()) } else { Ok(()) }
 }
 
 /// Replaces this process with a new one that has the same command line. Returns only if that fails.
@@ -78,7 +81,7 @@ fn restart() -> anyhow::Error {
 }
 
 /// Runs a node until it stops. Returns true if it must restart.
-fn run_once(config: &Config) -> anyhow::Result<bool> {
+fn run_once(config: &Config, is_unoptimized: bool) -> anyhow::Result<bool> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let certificates = Certificates::read(config)?;
     let ports = Ports::bind(config, certificates.https.clone())?;
@@ -103,6 +106,7 @@ fn run_once(config: &Config) -> anyhow::Result<bool> {
     let data_dir = Arc::new(data_dir);
     let metrics =
         Arc::new(Metrics::new(&config.name, &config.region, config.zone.as_deref().unwrap_or_default()));
+    metrics.unoptimized.set(u8::from(is_unoptimized));
     let ended = Arc::new(Notify::new());
     let on_end = {
         let ended = ended.clone();

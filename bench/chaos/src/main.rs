@@ -18,7 +18,7 @@ use meridian_chaos::results::{Phase, Results, Summary, Verdict, duration};
 use meridian_chaos::run::{self, ChaosOptions, Histories};
 use meridian_chaos::sites::Profile;
 use meridian_chaos::table;
-use meridian_harness::{Scratch, binary};
+use meridian_harness::{Scratch, binary, optimized};
 use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -158,7 +158,28 @@ struct ChaosArgs {
 }
 
 fn main() -> ExitCode {
-    let verdict = match ChaosCli::parse().command {
+    match execute(ChaosCli::parse().command) {
+        Ok(Verdict::Pass) => ExitCode::SUCCESS,
+        Ok(Verdict::Fail) => ExitCode::from(1),
+        Ok(Verdict::Unknown) => ExitCode::from(2),
+        Err(error) => {
+            eprintln!("The run was not completed: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn execute(command: ChaosCommand) -> Result<Verdict> {
+    let measured = match &command {
+        ChaosCommand::Publish(_) => Vec::new(),
+        ChaosCommand::Compare(args) => args.bin.clone(),
+        ChaosCommand::Fill(FillOptions { bin: Some(bin), .. }) => vec![bin.clone()],
+        _ => vec![binary().into()],
+    };
+    for binary in measured {
+        optimized(&binary)?;
+    }
+    match command {
         ChaosCommand::Run(args) => run_and_report(&args),
         ChaosCommand::Drill(args) => print_drill(&args),
         ChaosCommand::Compare(args) => print_comparison(&args),
@@ -175,15 +196,6 @@ fn main() -> ExitCode {
             print!("{}", report.table);
             if report.has_passed { Verdict::Pass } else { Verdict::Fail }
         }),
-    };
-    match verdict {
-        Ok(Verdict::Pass) => ExitCode::SUCCESS,
-        Ok(Verdict::Fail) => ExitCode::from(1),
-        Ok(Verdict::Unknown) => ExitCode::from(2),
-        Err(error) => {
-            eprintln!("The run was not completed: {error:#}");
-            ExitCode::from(2)
-        }
     }
 }
 

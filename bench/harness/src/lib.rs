@@ -43,7 +43,7 @@ pub mod conditions;
 pub use cluster::{Cluster, ClusterBuilder};
 pub use node::{NodeProcess, members};
 pub use process::{Output, Process, Signal, raise_file_limit};
-pub use program::{Program, binary};
+pub use program::{Program, binary, optimized};
 pub use scratch::{Scratch, copy_directory};
 pub use size::sized;
 pub use wait::{Deadline, PATIENCE, eventually, pause_until, wait_until, wait_within};

@@ -8,7 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{OnceLock, PoisonError};
 use std::time::Duration;
@@ -189,39 +189,38 @@ impl Program {
     }
 }
 
-/// Returns the path of the server binary: `MERIDIAN_BIN`, or the one beside this program. For a
-/// test program the binary is built first, without the test crates.
+/// Returns the path of the server binary: `MERIDIAN_BIN`, or the one that cargo has built with the
+/// profile of this program.
 ///
 /// # Panics
-/// If the build fails.
+/// If there is neither.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match env::var_os("MERIDIAN_BIN") {
         Some(binary) => binary.into(),
-        None => sibling().unwrap_or_else(|| build().expect("the server builds")),
+        None => sibling().expect("cannot find `meridian`: build it, or name it in MERIDIAN_BIN"),
     })
 }
 
-fn sibling() -> Option<PathBuf> {
-    let binary = env::current_exe().ok()?.with_file_name("meridian");
-    binary.is_file().then_some(binary)
+/// Returns the path of a server binary that a benchmark may measure.
+///
+/// # Errors
+/// If the binary does not run, or is unoptimized.
+pub fn optimized(binary: &Path) -> Result<PathBuf> {
+    // A bare name is a file in this directory if there is one, and else a command in the PATH.
+    let binary = if binary.is_file() { path::absolute(binary)? } else { binary.into() };
+    ensure!(
+        !Program::new(&binary).arg("--version").run()?.contains("unoptimized"),
+        "cannot measure {}: it is unoptimized; `make build` builds the binary that ships",
+        binary.display()
+    );
+    Ok(binary)
 }
 
-fn build() -> Result<PathBuf> {
-    let cargo = Program::new(env::var_os("CARGO").unwrap_or("cargo".into()))
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
-        .words("build --release --quiet --package meridian --bin meridian");
-    // Cargo sets these variables for tests. Build scripts watch them, so it would compile most
-    // crates again.
-    let is_for_tests = |name: &String| {
-        ["CARGO_MANIFEST_", "CARGO_PKG_", "ROCKSDB_LIB_DIR"].iter().any(|prefix| name.starts_with(prefix))
-    };
-    let names = env::vars().map(|(name, _)| name).filter(is_for_tests);
-    names.fold(cargo, |cargo, name| cargo.env_remove(&name)).run()?;
-    // This test program is in `release/deps` of the target directory.
-    let own = env::current_exe()?;
-    let release = own.parent().and_then(Path::parent).context("the target directory")?;
-    Ok(release.join("meridian"))
+/// Tests and examples lie one directory below the binaries.
+fn sibling() -> Option<PathBuf> {
+    let own = env::current_exe().ok()?;
+    own.ancestors().skip(1).take(2).map(|directory| directory.join("meridian")).find(|path| path.is_file())
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ pub struct FillOptions {
     pub cases: Vec<String>,
     /// Program of the nodes (default: the `meridian` beside this program).
     #[arg(long)]
-    bin: Option<PathBuf>,
+    pub bin: Option<PathBuf>,
     /// Size of the keys and values, in MB.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     megabytes: u16,

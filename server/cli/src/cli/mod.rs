@@ -51,9 +51,10 @@ use clap::{ArgMatches, Command};
 use meridian_core::planted::PLANTED_BUGS;
 
 /// Returns the text of `--version` for a build of this commit.
-pub fn version_of(commit: &str) -> String {
+pub fn version_of(commit: &str, is_unoptimized: bool) -> String {
+    let kind = if is_unoptimized { ", unoptimized" } else { "" };
     let warning = if PLANTED_BUGS { "\nplanted bugs: yes (a test build)" } else { "" };
-    format!("{} ({commit}){warning}", env!("CARGO_PKG_VERSION"))
+    format!("{} ({commit}{kind}){warning}", env!("CARGO_PKG_VERSION"))
 }
 
 /// Returns the command-line definition of `meridian`.

@@ -117,7 +117,7 @@ fn the_help_of_every_command_has_examples() {
 
 #[test]
 fn the_version_names_a_test_build() {
-    let version = version_of("49ff53d");
+    let version = version_of("49ff53d", false);
     assert!(version.starts_with(concat!(env!("CARGO_PKG_VERSION"), " (49ff53d)")), "{version}");
     assert_eq!(version.contains("planted bugs: yes (a test build)"), PLANTED_BUGS);
 }
