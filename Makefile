@@ -50,25 +50,30 @@ PARTS ?= git packages crates
 help: ## lists the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /  make \1\t/' | expand -t 20
 
-build: .setup ## builds the binary: target/release/meridian
+build: .setup ## builds the optimized binary: target/release/meridian
 	cargo build --release --package meridian --bin meridian
 	@echo "Built: $(TARGET_DIRECTORY)/release/meridian"
 
-test: TEST_BROWSER = chromium
-test: TEST_PROGRAMS = curl node openssl python3
-test: TEST_PACKAGES = python3-requests systemd
-test: .setup .nginx tools ## runs what CI runs: lints, docs and tests; ONLY=text runs the tests with that in their names
+test: .setup ## runs the tests that need no other program; ONLY=text runs those with that in their names
+	cargo test --no-fail-fast $(if $(ONLY),-- '$(ONLY)')
+
+.PHONY: check
+check: TEST_BROWSER = chromium
+check: TEST_PROGRAMS = curl node openssl python3
+check: TEST_PACKAGES = python3-requests systemd
+check: .setup .linters .nginx tools ## runs the rest of CI: lints, the simulator, and clusters of the binary that ships; takes ONLY
 	@PATH="$(NGINX_PATH)" tests/run "$(abspath $(TARGET_DIRECTORY))"
 
 .PHONY: test-full
-test-full: ## runs `make test` with its longest tests at their full size
+test-full: ## runs `make test` and `make check` with their longest tests at full size
 	MERIDIAN_FULL_SIZE=1 $(MAKE) --no-print-directory test
+	MERIDIAN_FULL_SIZE=1 $(MAKE) --no-print-directory check
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
-CHECKS ?= test-full upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
+CHECKS ?= demo test-full upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
 	expiry-test model mutants sim chaos drill shop soak fuzz install-test packages-test kubernetes-test
 .PHONY: test-all
-test-all: ## runs `make test-full` and every longer check, and says which failed
+test-all: ## runs the demo, `make test-full` and every longer check, and says which failed
 	@failed=(); report=; \
 	for check in $(CHECKS); do \
 		began=$$SECONDS; result=ok; \
@@ -79,26 +84,28 @@ test-all: ## runs `make test-full` and every longer check, and says which failed
 	(($${#failed[@]} == 0)) || { echo "Failed: $${failed[*]}" >&2; exit 1; }
 
 .PHONY: planted-seeds
-planted-seeds: ## stores a seed for each planted bug, so that `make test` need not search
-	WRITE_SEEDS=1 $(MAKE) --no-print-directory test ONLY=bug
+planted-seeds: ## stores a seed for each planted bug, so that `make check` need not search
+	WRITE_SEEDS=1 $(MAKE) --no-print-directory check ONLY=bug
 
 include tests/tools.mk
 
 .PHONY: docs openapi openapi-test
 docs: .setup ## writes the generated parts of docs/options.md, docs/cli.md and docs/redis.md
-	WRITE_DOCS=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- manual::
+	WRITE_DOCS=1 cargo test --quiet --lib -- manual::
 
 openapi: .setup ## writes /openapi.json anew from the types and routes of the API
-	WRITE_OPENAPI=1 cargo test --release --workspace --config tests/profile.toml --quiet --lib -- http::routes::openapi
+	WRITE_OPENAPI=1 cargo test --quiet --lib -- http::routes::openapi
 
 # The seed of `make openapi-test`, its number of requests for each operation, and the phases of Schemathesis.
 OPENAPI_SEED ?= 1
 OPENAPI_EXAMPLES ?= 100
 OPENAPI_PHASES ?= examples,coverage,fuzzing,stateful
-openapi-test: .setup .python-tools ## checks the answers to many generated requests against /openapi.json
+openapi-test: export OPENAPI_SEED := $(OPENAPI_SEED)
+openapi-test: export OPENAPI_EXAMPLES := $(OPENAPI_EXAMPLES)
+openapi-test: export OPENAPI_PHASES := $(OPENAPI_PHASES)
+openapi-test: build .python-tools ## checks the answers to many generated requests against /openapi.json
 	@echo "Schemathesis runs for a few minutes, and prints its report at the end."
-	OPENAPI_SEED=$(OPENAPI_SEED) OPENAPI_EXAMPLES=$(OPENAPI_EXAMPLES) OPENAPI_PHASES=$(OPENAPI_PHASES) \
-		cargo test --release --workspace --features meridian/ceiling --config tests/profile.toml --test api -- openapi:: --nocapture
+	$(SUITE) cluster -- --nocapture openapi::
 
 include tests/releases.mk
 
@@ -108,14 +115,17 @@ model: .setup ## runs the model fuzzer on SEEDS=first..end
 mutants: .setup ## plants each bug in turn, and counts the schedules that find it
 	cargo run --release --quiet -p meridian-tests --bin meridian-model -- mutants
 
-fix: .setup ## formats the code and applies the fixes of the lints
+fix: .setup .linters ## formats the code and applies the fixes of the lints
 	cargo fmt --all
 	cargo clippy --release --workspace --features meridian/ceiling --all-targets --fix --allow-dirty --allow-staged
 
+# Builds target/debug/meridian. `make test` shares this build.
+QUICK_BUILD = cargo build --package meridian --bin meridian
+
 demo: .setup ## starts three nodes, cuts one off, reconnects it, and shows that all agree
-	@echo "Building Meridian. The first build takes 9 to 26 minutes on two cores."
-	cargo build --release --package meridian --bin meridian
-	$(TARGET_DIRECTORY)/release/meridian demo
+	@echo "Building Meridian without optimization. The first build takes about 7 minutes on two cores."
+	$(QUICK_BUILD)
+	$(TARGET_DIRECTORY)/debug/meridian demo
 
 dist: build ## packs the binary as .tar.gz and .deb (Linux with glibc 2.34 or later)
 	server/dist/pack "$(TARGET_DIRECTORY)/release/meridian" "$(DIST)"
@@ -124,8 +134,9 @@ dist: build ## packs the binary as .tar.gz and .deb (Linux with glibc 2.34 or la
 install-test: .setup ## installs the last commit as the README says, and tries the packages
 	tests/install $(PARTS)
 
-dev: build ## starts three nodes on this machine until Ctrl-C
-	$(TARGET_DIRECTORY)/release/meridian dev --faults
+dev: .setup ## starts three unoptimized nodes on this machine until Ctrl-C
+	$(QUICK_BUILD)
+	$(TARGET_DIRECTORY)/debug/meridian dev --faults
 
 .PHONY: screenshot
 screenshot: TEST_BROWSER = chromium
@@ -184,7 +195,7 @@ transfer: build ## measures import, export, backup and restore with KEYS keys; a
 	cargo run --release --quiet --package meridian-bench -- transfer \
 		--bin $(TARGET_DIRECTORY)/release/meridian --keys $(KEYS)
 
-# The tests of these targets are built as in `make test`.
+# The tests of these targets are built as in `make check`.
 SUITE = cp -f "$(TARGET_DIRECTORY)/release/meridian" "$(TARGET_DIRECTORY)/meridian-tested"; \
 	export MERIDIAN_BIN="$(abspath $(TARGET_DIRECTORY))/meridian-tested"; \
 	cargo test --release --workspace --features meridian/ceiling --config tests/profile.toml --test
@@ -252,10 +263,10 @@ peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 10 min
 stalls: build ## measures slow reads, and writes beside large work, in 20 minutes; ARGS="--old FILE" compares a binary
 	cargo run --release --quiet --package meridian-bench -- stalls --bin $(TARGET_DIRECTORY)/release/meridian $(ARGS)
 
-test: $(REDIS) $(HAPROXY) $(EXPORTER)
-test: export HAPROXY := $(HAPROXY)
-test: export EXPORTER := $(EXPORTER)
-test: export REDIS := $(REDIS)
+check: $(REDIS) $(HAPROXY) $(EXPORTER)
+check: export HAPROXY := $(HAPROXY)
+check: export EXPORTER := $(EXPORTER)
+check: export REDIS := $(REDIS)
 
 # Meridian follows Redis 7.2. Without micromamba, the test takes Debian's 7.0 and leaves out what differs.
 REDIS_FOLLOWED ?= $(if $(MICROMAMBA),$(PEERS_DIRECTORY)/redis/bin/redis-server,$(REDIS))
@@ -318,8 +329,8 @@ NGINX_PATH = $(PATH):/usr/sbin:$(NGINX_DIRECTORY)/usr/sbin
 	}
 
 # Checks what a build needs, and installs what is missing where that is possible. RocksDB needs a C++
-# compiler, and its Rust bindings need libclang. The tests open a page in a browser, and call a node
-# with other HTTPS clients.
+# compiler, and its Rust bindings need libclang. `make check` opens a page in a browser, and calls
+# a node with other HTTPS clients.
 .PHONY: .setup
 .setup:
 	@command -v cargo >/dev/null || { echo "Meridian needs Rust: see https://rustup.rs" >&2; exit 1; }
@@ -338,9 +349,12 @@ NGINX_PATH = $(PATH):/usr/sbin:$(NGINX_DIRECTORY)/usr/sbin
 		install=("$${sudo[@]}" apt-get install --yes --quiet --no-install-recommends "$${missing[@]}"); \
 		"$${install[@]}" >/dev/null 2>&1 || { "$${sudo[@]}" apt-get update --quiet >/dev/null; "$${install[@]}" >/dev/null; }; \
 	fi
+
+.PHONY: .linters
+.linters: .setup
 	@for part in fmt clippy; do \
 		cargo $$part --version >/dev/null 2>&1 || { \
-			echo "Installing the Rust components rustfmt and clippy: the tests need them."; \
+			echo "Installing the Rust components rustfmt and clippy: the lints need them."; \
 			rustup component add rustfmt clippy; \
 		}; \
 	done

@@ -1,6 +1,7 @@
 """Runs the tests of compiled test programs side by side, each in a process of its own.
 
     pool.py DIRECTORY GROUP
+    pool.py DIRECTORY groups      prints the groups that have a test to run
 
 DIRECTORY holds cargo's JSON messages about the programs, in `programs.json`. The time of each test
 is written to `GROUP.times` there, and the next run starts the longest tests first.
@@ -20,19 +21,11 @@ from types import FrameType
 from typing import IO
 
 # The number of tests of each group that run at a time.
-JOBS = {"computing": 2, "waiting": int(os.environ.get("TEST_JOBS", "12")), "timed": 1, "quiet": 1}
+JOBS = {"computing": 2, "waiting": int(os.environ.get("TEST_JOBS", "12")), "timed": 3, "quiet": 1}
 # Only the tests with this text in their names run. Their output is shown even if they pass.
 ONLY = os.environ.get("ONLY", "")
 # These programs neither wait nor read a clock, so they can run at the lowest priority.
-COMPUTING = {
-    "decoders",
-    "engine",
-    "long",
-    "meridian_core",
-    "meridian_tests",
-    "schedules",
-    "tidy",
-}
+COMPUTING = {"long", "schedules"}
 # A test that takes longer hangs. It is killed, and fails. Computing tests get only the processor
 # time that the build and the other tests leave.
 SECONDS_MAX = {"computing": 3600, "waiting": 1200, "timed": 1200, "quiet": 1200}
@@ -119,7 +112,7 @@ def finish(running: Running, status: int) -> bool:
     # A backtrace or a log may have pushed the reason far up.
     for reason in REASON.findall(output)[:5]:
         print(f"Reason: {reason[:500]}")
-    print(f"Run it again: make test ONLY={running.test}", flush=True)
+    print(f"Run it again: make check ONLY={running.test}", flush=True)
     return False
 
 
@@ -165,7 +158,10 @@ def main() -> int:
     tests = list_tests(directory / "programs.json")
     tests = [test for test in tests if ONLY in str(test)]
     if not tests:
-        sys.exit(f"no test has `{ONLY}` in its name")
+        sys.exit(f"no test has `{ONLY}` in its name: `make test` has the others")
+    if group == "groups":
+        print(*sorted({test.group() for test in tests}))
+        return 0
     tests = [test for test in tests if test.group() == group]
     record = directory / f"{group}.times"
     earlier = read_times(record)

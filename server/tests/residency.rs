@@ -31,7 +31,7 @@ const SHARED: &str = "sessions";
 const PLACES: [&str; 4] = ["key", "value", "member", "field"];
 
 #[test]
-fn timed_no_fault_leaves_a_marker_outside() -> Result<()> {
+fn timed_quiet_no_fault_leaves_a_marker_outside() -> Result<()> {
     search_after_faults()?;
     if sized(false, true) { search_in_the_drill() } else { Ok(()) }
 }

@@ -2,9 +2,8 @@
 
 use crate::transfer::{copy_twice, prints};
 use meridian_client::{Client, Code};
-use meridian_harness::{Cluster, NodeProcess, Scratch, copy_directory};
+use meridian_harness::{NodeProcess, Scratch, copy_directory};
 use meridian_tests::bench::Bench;
-use serde_json::json;
 
 const TV: &str = "/v1/kv/shop/tv";
 
@@ -60,24 +59,4 @@ fn a_single_node_sells_from_a_copy_of_its_directory() {
     node.restart().unwrap();
     let sale = node.request("POST", &format!("{TV}?timeout=20s"), &[], br#"{"op":"increment","by":-7}"#);
     assert_eq!(sale.unwrap().text(), "0");
-}
-
-#[test]
-fn timed_each_sale_of_a_batch_waits_for_its_rights_in_its_order() {
-    let scratch = Scratch::alone("bounded-batch");
-    let cluster = Cluster::start(scratch.path(), 3).unwrap();
-    cluster.wait_healthy().unwrap();
-    let sale = |by: i64| json!({"bucket": "shop", "key": "tv", "op": "increment", "by": by});
-    // The first sale shows that all nodes give their rights.
-    for by in [9, -9, 9] {
-        let body = json!({"op": "increment", "by": by}).to_string();
-        cluster.request(0, "POST", &format!("{TV}?type=bounded&timeout=20s"), &body).unwrap();
-    }
-    let batch = json!({"ops": ([-4, -4, -2, -1].map(sale))}).to_string();
-    let answer = cluster.request(0, "POST", "/v1/batch", &batch).unwrap().json();
-    assert_eq!(
-        [0, 1, 2, 3].map(|at| answer["results"][at]["status"].clone()),
-        [200, 200, 409, 200],
-        "{answer}"
-    );
 }

@@ -1,8 +1,6 @@
 //! Client commands of the binary against a node: their output and exit codes.
 
 use meridian_harness::{NodeProcess, Program, Scratch, binary, ports};
-use std::net::TcpListener;
-use std::time::Instant;
 
 #[test]
 fn values_are_written_and_read() {
@@ -272,41 +270,19 @@ fn bash_accepts_its_completion_script() {
 }
 
 #[test]
-fn timed_a_command_ends_after_its_timeout() {
-    let _alone = Scratch::alone("cli-timeout");
-    let hangs = TcpListener::bind(ports::unused().unwrap()).expect("a free port");
-    let endpoint = format!("http://{}", hangs.local_addr().expect("it is bound"));
-    // Build the binary before the clock starts.
-    binary();
-    let began = Instant::now();
-    let output = Program::meridian()
-        .args(["get", "b/k", "--endpoint", &endpoint, "--timeout", "0.5"])
-        .output()
-        .unwrap();
-    assert_eq!(output.code(), Some(1));
-    assert!(output.stderr.contains("does not answer in time"), "{}", output.stderr);
-    assert!((0.5..5.0).contains(&began.elapsed().as_secs_f64()), "{:?}", began.elapsed());
+#[cfg(debug_assertions)]
+fn the_quick_build_says_that_it_is_unoptimized_and_the_benchmarks_refuse_it() {
+    let version = Program::meridian().arg("--version").run().unwrap();
+    assert!(version.lines().next().unwrap().ends_with(", unoptimized)"), "{version}");
+    let refusal = meridian_harness::optimized(binary()).unwrap_err().to_string();
+    assert!(refusal.contains("is unoptimized") && refusal.contains("make build"), "{refusal}");
+    let scratch = Scratch::new("quick-build");
+    let node = NodeProcess::start(scratch.path(), &[]).unwrap();
+    assert!(node.log().lines().next().unwrap().contains("unoptimized and slow"), "{}", node.log());
+    assert_eq!(node.metric("meridian_unoptimized").unwrap(), 1);
 }
 
 // -- without a node -------------------------------------------------------------------------------
-
-#[test]
-fn the_release_names_its_commit_and_has_no_planted_bugs() {
-    let version = Program::meridian().args(["--version"]).output().unwrap().stdout;
-    let commit = version.strip_prefix(concat!("meridian ", env!("CARGO_PKG_VERSION"), " ("));
-    let commit = commit.and_then(|rest| rest.strip_suffix(")\n")).expect(&version);
-    if std::path::Path::new("../.git").exists() {
-        Program::new("git").args(["merge-base", "--is-ancestor", commit, "HEAD"]).run().expect(&version);
-    }
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn mimalloc_replaces_malloc() {
-    // It is linked only if it does.
-    let messages = Program::meridian().arg("--version").env("MIMALLOC_VERBOSE", "1").output().unwrap().stderr;
-    assert!(messages.starts_with("mimalloc: "), "{messages}");
-}
 
 #[test]
 fn config_prints_the_value_and_source_of_each_option() {

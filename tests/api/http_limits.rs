@@ -1,30 +1,7 @@
 //! Limits of requests and connections. After each abuse the node still serves.
 
-use meridian_harness::http::Answer;
-use meridian_harness::{NodeProcess, Scratch, wait_until, wait_within};
-use std::time::{Duration, Instant};
-
-const OK: (u16, &str) = (200, "ok\n");
-
-/// Runs a test with a node, and checks that the node still serves after it.
-fn with_node(scratch: Scratch, options: &[&str], test: impl FnOnce(&NodeProcess)) {
-    let node = NodeProcess::start(scratch.path(), options).expect("it starts");
-    test(&node);
-    let alive = node.get("/healthz").expect("it serves on");
-    assert_eq!((alive.status, alive.text().as_str()), OK);
-    assert_eq!(node.request("PUT", "/v1/kv/b/after", &[], b"v").expect("it serves on").status, 204);
-    assert!(!node.log().contains("panicked"), "{}", node.log());
-}
-
-/// Sends raw bytes on a new connection, and returns the answer.
-fn send(node: &NodeProcess, bytes: &[u8]) -> Answer {
-    let mut client = node.client().expect("it listens");
-    client.send(bytes).expect("it takes them");
-    let answer = client.answer(false);
-    let answer = answer.unwrap_or_else(|error| panic!("{:?}: {error:#}", String::from_utf8_lossy(bytes)));
-    assert_eq!(answer.header("content-type"), Some("application/problem+json"), "{answer:?}");
-    answer
-}
+use crate::abuse::{send, with_node};
+use meridian_harness::{NodeProcess, Scratch, wait_until};
 
 #[test]
 fn garbage_is_a_bad_request() {
@@ -95,58 +72,6 @@ fn only_allowed_hosts_and_origins_are_served() {
         let put = node.request("PUT", "/v1/kv/b/k", &listed[..1], b"v").expect("it answers");
         assert_eq!(put.header("access-control-allow-origin"), Some("https://app.example"));
         assert_eq!(put.status, 204);
-    });
-}
-
-#[test]
-fn timed_slow_clients_are_disconnected() {
-    let options = [
-        "--http-header-timeout-ms",
-        "300",
-        "--http-body-timeout-ms",
-        "300",
-        "--http-idle-timeout-ms",
-        "1000",
-    ];
-    with_node(Scratch::alone("slow"), &options, |node| {
-        for half in [
-            &b"GET /healthz HTTP/1.1\r\nHos"[..],
-            b"PUT /v1/kv/b/k HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 10\r\n\r\nhalf",
-        ] {
-            let began = Instant::now();
-            let answer = send(node, half);
-            assert_eq!((answer.status, answer.field("code").as_str()), (408, "request_timeout"));
-            assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
-        }
-        let mut silent = node.client().expect("it listens");
-        silent.has_ended().expect("a connection without a request ends without a word");
-        let mut idle = node.client().expect("it listens");
-        let began = Instant::now();
-        assert_eq!(idle.request("GET", "/healthz", &[], b"").expect("it answers").status, 200);
-        idle.has_ended().expect("an idle connection ends without a word");
-        assert!(
-            (Duration::from_millis(900)..Duration::from_secs(20)).contains(&began.elapsed()),
-            "it may be idle for longer than a head may take"
-        );
-        let mut again = node.client().expect("it listens");
-        assert_eq!(again.request("GET", "/healthz", &[], b"").expect("it answers").status, 200);
-        again.send(b"GET /healthz HTTP/1.1\r\nHos").expect("it takes them");
-        assert_eq!(again.answer(false).expect("an answer").status, 408, "a half head after a whole request");
-        assert_eq!(node.get("/v1/kv/b/k").expect("it answers").status, 404);
-
-        let value = vec![b'x'; 1 << 20];
-        assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], &value).expect("it answers").status, 204);
-        let mut deaf = node.client().expect("it listens");
-        let get = "GET /v1/kv/b/k HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
-        deaf.send(get.repeat(20).as_bytes()).expect("it takes them");
-        let is_open = || node.metric("meridian_http_connections").expect("it answers") > 0;
-        wait_until(is_open, || "the connection is not counted".into());
-        wait_within(
-            Duration::from_secs(10),
-            || !is_open(),
-            || "a client that does not read keeps its connection".into(),
-        );
-        assert!((0..20).any(|_| deaf.answer(false).is_err()), "it was cut off");
     });
 }
 

@@ -1,5 +1,7 @@
-//! The HTTP API, the command line and the Rust client, against the binary that ships.
+//! The HTTP API, the command line and the Rust client, against the quick build. No test here asserts
+//! a time, or needs a program that a bare Debian lacks.
 
+mod abuse;
 mod backup;
 mod bounded;
 mod cli;
@@ -13,11 +15,10 @@ mod http_limits;
 mod http_listing;
 mod http_types;
 mod large_values;
-mod openapi;
-mod readme;
 mod sdk;
 mod shortcut;
 mod sorted;
 mod strong;
+mod three_nodes;
 mod transfer;
 mod typed_input;

@@ -137,7 +137,7 @@ fn a_stopped_node_exits_with_success_and_loses_nothing() {
 
 #[test]
 fn timed_a_node_with_a_slow_disk_and_a_slow_client_stops_within_ten_seconds() -> anyhow::Result<()> {
-    let scratch = Scratch::alone("slow-stop");
+    let scratch = Scratch::new("slow-stop");
     let mut cluster = start_with_disks(Cluster::build(scratch.path()).node("n1", &[]))?;
     let node = &mut cluster.nodes[0];
     assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], b"kept")?.status, 204);

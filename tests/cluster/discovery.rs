@@ -72,7 +72,7 @@ fn nodes_follow_a_name_that_changes_and_outlast_a_mute_name_server() {
 
 #[test]
 fn timed_a_copy_of_a_running_node_acknowledges_no_write() {
-    let scratch = Scratch::alone("clone");
+    let scratch = Scratch::new("clone");
     let mut cluster = Cluster::start_with(scratch.path(), 2, &["--shards=4"]).unwrap();
     cluster.request(1, "PUT", "/v1/kv/t/k", "original").unwrap();
     let mut copy = Cluster::build(&scratch.path().join("copy"))

@@ -69,7 +69,7 @@ fn a_gateway_that_dies_is_dropped_and_can_return() {
 
 #[test]
 fn timed_a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
-    let scratch = Scratch::alone("gateway-cut");
+    let scratch = Scratch::new("gateway-cut");
     let cluster = Cluster::start_with(scratch.path(), 3, &["--shards=4"]).unwrap();
     let g1 = join(&scratch, "g1", &cluster.nodes[0]);
     g1.wait_status(has_members(&["g1", "n1", "n2", "n3"])).unwrap();

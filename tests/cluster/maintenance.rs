@@ -32,8 +32,7 @@ fn received_mb(node: &NodeProcess) -> Result<u64> {
 #[test]
 fn timed_the_short_drill_passes() -> Result<()> {
     let options = DrillOptions { seed: 1, narrow: false, short: true };
-    let report =
-        drill::run(Scratch::alone("maintenance-drill").path(), options, |step| println!("{step:?}"))?;
+    let report = drill::run(Scratch::new("maintenance-drill").path(), options, |step| println!("{step:?}"))?;
     assert!(report.violations.is_empty(), "{}: {:#?}\n{}", options.command(), report.violations, report.logs);
     assert_eq!(report.steps.len(), 4);
     Ok(())
@@ -83,7 +82,7 @@ fn a_node_hands_its_writes_over_and_is_ready_only_with_those_that_it_has_missed(
 
 #[test]
 fn timed_no_strong_write_fails_while_leaders_are_restarted() -> Result<()> {
-    let scratch = Scratch::alone("maintenance-handover");
+    let scratch = Scratch::new("maintenance-handover");
     let mut cluster = three_nodes(&scratch).start()?;
     enable(&cluster)?;
     for _ in 0..3 {

@@ -30,7 +30,7 @@ fn start(builder: ClusterBuilder) -> Cluster {
 
 #[test]
 fn timed_a_removed_node_hands_over_what_only_it_had() {
-    let scratch = Scratch::alone("members-removed");
+    let scratch = Scratch::new("members-removed");
     let mut cluster = start(Cluster::build(scratch.path()).nodes(3).options(&["--log-keep-bytes=0"]));
     cluster.request(0, "PUT", "/v1/kv/t/deleted", "old").unwrap();
     cluster.wait_converged().unwrap();
@@ -92,7 +92,7 @@ fn lose_the_voter(scratch: &Scratch) -> (Cluster, usize) {
 
 #[test]
 fn timed_a_removal_without_the_only_voter_is_refused_at_once() {
-    let scratch = Scratch::alone("members-refusal");
+    let scratch = Scratch::new("members-refusal");
     let (cluster, lost) = lose_the_voter(&scratch);
     let began = Instant::now();
     let refused = cluster.nodes[1 - lost]
@@ -194,7 +194,7 @@ fn kill_leaders(cluster: &mut Cluster, load: &Load, kills: usize) -> Vec<Duratio
 
 #[test]
 fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
-    let scratch = Scratch::alone("members-leaders");
+    let scratch = Scratch::new("members-leaders");
     let mut cluster = start(Cluster::build(scratch.path()).nodes(5));
     let kills = env::var("MERIDIAN_LEADER_KILLS").map_or(LEADER_KILLS, |kills| kills.parse().unwrap());
     let load = Arc::new(Load::default());

@@ -34,7 +34,7 @@ fn a_slow_move_loses_nothing_while_the_disks_of_its_sources_are_replaced() -> Re
 
 #[test]
 fn timed_every_request_is_answered_while_all_holders_change() -> Result<()> {
-    let scratch = Scratch::alone("residency-reroutes");
+    let scratch = Scratch::new("residency-reroutes");
     let cluster = start(&scratch, &["us", "de", "fr"])?;
     commit(&cluster.nodes[0], "--copies de=1")?;
     fill(&cluster, 0)?;

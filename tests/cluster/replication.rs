@@ -57,7 +57,7 @@ fn a_request_that_is_sent_to_disconnected_nodes_counts_once() {
 
 #[test]
 fn timed_a_level_is_reached_on_the_side_of_the_majority() {
-    let scratch = Scratch::alone("cluster-levels");
+    let scratch = Scratch::new("cluster-levels");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let send = |index: usize, method: &str, level: &str| {
         let path = format!("/v1/kv/t/name?consistency={level}");
@@ -143,7 +143,7 @@ fn a_node_that_restarts_alone_does_not_know_the_age_of_its_data() {
 
 #[test]
 fn timed_disconnected_nodes_accept_writes_and_converge_after_the_heal() {
-    let scratch = Scratch::alone("cluster-cut");
+    let scratch = Scratch::new("cluster-cut");
     let cluster = Cluster::start(scratch.path(), 3).unwrap();
     let increment = |index: usize, by: i64| {
         cluster

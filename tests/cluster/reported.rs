@@ -41,7 +41,7 @@ async fn a_lock_outlasts_a_leader_whose_disk_hangs() -> Result<()> {
 /// etcd-io/etcd#13294: each new leader gives a lease all its time again.
 #[test]
 fn timed_a_lease_ends_although_its_leaders_keep_restarting() -> Result<()> {
-    let scratch = Scratch::alone("reported-lease");
+    let scratch = Scratch::new("reported-lease");
     let mut cluster = nodes(&scratch, 3).start()?;
     cluster.enable_strong()?;
     let (leader, began) = (wait_leader(&cluster)?, Instant::now());

@@ -366,7 +366,7 @@ fn weights_divide_a_placement_and_a_removal_says_how_to_undo_it() -> Result<()> 
 
 #[test]
 fn timed_a_large_write_crosses_a_narrow_link_to_one_holder() -> Result<()> {
-    let scratch = Scratch::alone("residency-narrow");
+    let scratch = Scratch::new("residency-narrow");
     let nodes = Cluster::build(scratch.path()).regions(&["us", "de", "fr"]).links(0);
     let mut cluster = nodes.options(&["--shards=8"]).start()?;
     commit(&cluster.nodes[0], "--copies de=1,fr=1")?;
@@ -380,7 +380,7 @@ fn timed_a_large_write_crosses_a_narrow_link_to_one_holder() -> Result<()> {
 
 #[test]
 fn timed_a_near_holder_gets_no_requests_until_it_has_caught_up() -> Result<()> {
-    let scratch = Scratch::alone("residency-behind");
+    let scratch = Scratch::new("residency-behind");
     let nodes = Cluster::build(scratch.path()).regions(&["fr", "de"]).links(0);
     let mut cluster = nodes.node("g", &["--gateway", "--region=de"]).options(&["--shards=8"]).start()?;
     commit(&cluster.nodes[0], "--copies de=1,fr=1")?;

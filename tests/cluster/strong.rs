@@ -52,7 +52,7 @@ fn watch(node: &NodeProcess, since: u64) -> Client {
 
 #[test]
 fn timed_the_minority_refuses_strong_requests_and_the_majority_goes_on() {
-    let scratch = Scratch::alone("strong-cut");
+    let scratch = Scratch::new("strong-cut");
     let cluster = start(&scratch, 3);
     let leader = cluster.nodes[0].status().unwrap()["strong"]["leader"].take();
     let cut = cluster.nodes.iter().position(|node| leader == node.name()).unwrap();

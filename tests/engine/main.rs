@@ -25,6 +25,7 @@ mod replaced_disks;
 mod retries;
 mod scripts;
 mod sessions;
+mod simulated;
 mod slow_links;
 mod sorted;
 mod storage;

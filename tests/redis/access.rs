@@ -171,7 +171,7 @@ fn a_rate_slows_a_queue_database_down_and_refuses_nothing() {
 
 #[test]
 fn timed_a_command_that_waits_for_its_rate_does_not_outlive_its_token() {
-    let scratch = Scratch::alone("redis-rate-revoked");
+    let scratch = Scratch::new("redis-rate-revoked");
     let node = &start(&scratch, &[""]).nodes[0];
     let mut owner = node.redis_client();
     expect(&mut owner, "SELECT 16");

@@ -89,7 +89,7 @@ fn workers_at_other_nodes_get_each_task_once_while_the_home_stops() {
 
 #[test]
 fn timed_a_node_that_stops_lets_its_workers_record_the_tasks_that_they_have_popped() {
-    let scratch = Scratch::alone("redis-last-tasks");
+    let scratch = Scratch::new("redis-last-tasks");
     let mut cluster = start(&scratch, &["--shards=1"]);
     let node = &mut cluster.nodes[0];
     let observer = &mut node.redis_client();

@@ -167,7 +167,7 @@ fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_close
 
 #[test]
 fn timed_a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
-    let scratch = Scratch::alone("redis-new-subscriber");
+    let scratch = Scratch::new("redis-new-subscriber");
     let cluster = start(&scratch, &["--shards=8"; 2]);
     cluster.wait_healthy().expect("the nodes agree");
     let first = home(&mut connect_all(&cluster)[0]);
@@ -191,7 +191,7 @@ fn timed_a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
 
 #[test]
 fn timed_a_subscriber_need_not_await_its_confirmation_to_read_the_key_of_its_channel() {
-    let scratch = Scratch::alone("redis-unconfirmed");
+    let scratch = Scratch::new("redis-unconfirmed");
     let builder = Cluster::build(scratch.path()).nodes(2).options(&["--shards=8"]).redis();
     let cluster = start_with_disks(builder).unwrap();
     cluster.wait_healthy().unwrap();

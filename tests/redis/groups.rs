@@ -17,7 +17,7 @@ pub(crate) fn deliver(connection: &mut Connection, count: usize) {
 
 #[test]
 fn timed_each_waiting_consumer_gets_one_entry_which_stays_pending_through_a_fail_over() {
-    let scratch = Scratch::alone("groups-waiting");
+    let scratch = Scratch::new("groups-waiting");
     let mut cluster = start(&scratch, &REGIONS);
     cluster.wait_healthy().unwrap();
     let (mut consumers, mut others) = (connect(&cluster), connect(&cluster));
@@ -53,7 +53,7 @@ fn timed_each_waiting_consumer_gets_one_entry_which_stays_pending_through_a_fail
 
 #[test]
 fn timed_groups_survive_a_backup_an_export_and_a_new_name() {
-    let scratch = Scratch::alone("groups-saved");
+    let scratch = Scratch::new("groups-saved");
     let mut cluster = start(&scratch, &["--shards=4"]);
     let connection = &mut connect(&cluster)[0];
     deliver(connection, 1_200);

@@ -183,7 +183,7 @@ fn a_home_with_a_slow_disk_hands_its_role_over() {
 
 #[test]
 fn timed_a_home_with_a_full_disk_hands_its_role_over() {
-    let scratch = Scratch::alone("redis-full-home");
+    let scratch = Scratch::new("redis-full-home");
     let (cluster, first, others) = start(&scratch);
     let connection = &mut cluster.nodes[first].redis_client();
     expect(connection, "RPUSH tasks a");

@@ -96,7 +96,7 @@ fn a_region_acts_as_one_redis_also_after_its_home_has_died_and_returned() {
 
 #[test]
 fn timed_a_write_waits_for_the_deputy_if_the_home_has_fallen_silent() {
-    let scratch = Scratch::alone("redis-home-silent");
+    let scratch = Scratch::new("redis-home-silent");
     let mut cluster = two_regions(&scratch, "");
     let mut client = reconnect(&cluster.nodes[2]);
     expect(&mut client, "INCR n -> 1; WAIT 2 0 -> 2");

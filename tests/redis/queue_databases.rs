@@ -120,7 +120,7 @@ fn there_is_no_queue_database_before_the_version_switch() {
 /// A home loses its role if a script takes seconds, as these do on a busy machine.
 #[test]
 fn timed_a_refused_command_fails_no_other_one_of_its_pipeline() {
-    let scratch = Scratch::alone("queue-pipeline");
+    let scratch = Scratch::new("queue-pipeline");
     let cluster = start(&scratch, &["--shards=1 --redis-script-timeout-ms=2000"; 2]);
     cluster.wait_healthy().unwrap();
     let mut connections = connect(&cluster);
@@ -262,7 +262,7 @@ fn producers_in_three_regions_get_each_number_once_through_restarts_new_disks_an
 
 #[test]
 fn timed_the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force() {
-    let scratch = Scratch::alone("queue-regions");
+    let scratch = Scratch::new("queue-regions");
     let mut cluster = start(&scratch, &[0, 0, 1, 1, 2].map(|region| REGIONS[region]));
     cluster.wait_healthy().unwrap();
     let queues = |cluster: &Cluster, options: &str| {
@@ -325,7 +325,7 @@ fn timed_the_databases_move_between_regions_and_give_a_lost_one_up_only_by_force
 
 #[test]
 fn timed_a_node_is_ready_once_it_supports_homes_and_full_disks_refuse_producers() {
-    let scratch = Scratch::alone("queue-full");
+    let scratch = Scratch::new("queue-full");
     let builder = Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]).redis();
     let mut cluster = conditions::start_with_disks(builder).unwrap();
     cluster.wait_healthy().unwrap();

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::{env, thread};
 
 /// The beginning of the name of each test that needs the machine for itself.
-const TIMED: &str = "timed_";
+const QUIET: &str = "timed_quiet_";
 
 /// A temporary directory. It is deleted on drop.
 ///
@@ -23,21 +23,21 @@ impl Scratch {
     /// Creates an empty directory, named after the test. Waits while another test is alone.
     ///
     /// # Panics
-    /// If the directory cannot be created, or the name of the test begins with `timed_`.
+    /// If the directory cannot be created, or the name of the test begins with `timed_quiet_`.
     #[track_caller]
     pub fn new(name: &str) -> Scratch {
-        assert!(!is_timed(), "a test whose name begins with `{TIMED}` must use `Scratch::alone`");
+        assert!(!is_quiet(), "a test whose name begins with `{QUIET}` must use `Scratch::alone`");
         Scratch::claim(name, File::lock_shared)
     }
 
-    /// Like [`Scratch::new`], for a test that asserts a short time or free disk space. No other
+    /// Like [`Scratch::new`], for a test that needs the processor or the disk for itself. No other
     /// directory exists at the same time, so the test must not make a second one.
     ///
     /// # Panics
-    /// If the directory cannot be created, or the name of the test does not begin with `timed_`.
+    /// If the directory cannot be created, or the name of the test does not begin with `timed_quiet_`.
     #[track_caller]
     pub fn alone(name: &str) -> Scratch {
-        assert!(is_timed(), "the name of a test that is alone must begin with `{TIMED}`");
+        assert!(is_quiet(), "the name of a test that is alone must begin with `{QUIET}`");
         Scratch::claim(name, File::lock)
     }
 
@@ -81,9 +81,9 @@ pub fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// The thread of a test has the test's name, with its modules.
-fn is_timed() -> bool {
+fn is_quiet() -> bool {
     thread::current()
         .name()
         .and_then(|name| name.rsplit("::").next())
-        .is_some_and(|name| name.starts_with(TIMED))
+        .is_some_and(|name| name.starts_with(QUIET))
 }

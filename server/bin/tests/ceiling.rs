@@ -1,8 +1,5 @@
 //! `meridian-ceiling`, which `make bench` uses: both measurements work without a node.
 
-// `make test` sets the feature, without which the program is not built.
-#![cfg(feature = "ceiling")]
-
 use meridian_harness::http::Client;
 use meridian_harness::{Program, Scratch, ports};
 

@@ -1,9 +1,7 @@
 //! Leases, requests that wait, and queues.
 
 use super::setup::{Store, etag, revision};
-use meridian_harness::Scratch;
 use serde_json::json;
-use std::time::{Duration, Instant};
 
 #[test]
 fn keys_end_with_their_lease_unless_they_were_unbound() {
@@ -30,22 +28,6 @@ fn keys_end_with_their_lease_unless_they_were_unbound() {
         400 body_invalid POST /v1/leases
         400 invalid_parameter DELETE /v1/leases/x"#
     ));
-}
-
-#[test]
-fn timed_a_waiting_put_gets_the_lock_when_the_lease_of_its_holder_runs_out() {
-    let store = Store::disabled(Scratch::alone("strong-wait"), &[]).enabled();
-    let began = Instant::now();
-    let lease = store.lease("2s");
-    let token = etag(&store.expect(204, &format!("PUT ~/lock?lease={lease} first|if-none-match: *")));
-    let gone = store.begin("PUT ~/lock?wait=60s gone|if-none-match: *");
-    store.expect(412, "PUT ~/lock?wait=200ms impatient|if-none-match: *");
-    assert!(began.elapsed() >= Duration::from_millis(200));
-    drop(gone);
-    store.wait_for_waiting(0);
-    let next = store.expect(204, "PUT ~/lock?wait=20s second|if-none-match: *");
-    assert!(etag(&next) > token && began.elapsed() >= Duration::from_secs(2));
-    assert_eq!(store.expect(200, "GET ~/lock").text(), "second");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use meridian_harness::{NodeProcess, Program, Scratch, ports};
 
 #[test]
 fn timed_the_dashboard_works_in_a_browser() -> Result<()> {
-    let scratch = Scratch::alone("dashboard");
+    let scratch = Scratch::new("dashboard");
     let mut dev = Program::meridian()
         .words(&format!("dev --faults --http-base {} --data-dir", ports::block()?))
         .arg(scratch.path().join("dev"))

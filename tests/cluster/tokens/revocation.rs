@@ -16,7 +16,7 @@ fn comes_to(node: &NodeProcess, secret: &str, status: u16) {
 
 #[test]
 fn timed_revocation_and_expiry_end_requests_and_watches_on_all_nodes_within_a_second() {
-    let scratch = Scratch::alone("token-ends");
+    let scratch = Scratch::new("token-ends");
     let nodes = cluster(&scratch);
     let watch = |secret: &str, request: &str| {
         nodes.each_ref().map(|node| {

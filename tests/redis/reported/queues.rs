@@ -19,7 +19,7 @@ fn three_regions(scratch: &Scratch) -> (Cluster, Vec<Connection>) {
 
 #[test]
 fn timed_groups_account_for_entries_that_are_gone() {
-    let scratch = Scratch::alone("reported-groups");
+    let scratch = Scratch::new("reported-groups");
     let mut cluster = start(&scratch, &["--shards=4"]);
     let connection = &mut connect(&cluster)[0];
     // redis/redis#13957: trimmed entries stay in the backlog.
@@ -60,7 +60,7 @@ fn timed_groups_account_for_entries_that_are_gone() {
 
 #[test]
 fn timed_clients_that_wait_in_three_regions_share_the_work_once() {
-    let scratch = Scratch::alone("reported-waiters");
+    let scratch = Scratch::new("reported-waiters");
     let (mut cluster, mut workers) = three_regions(&scratch);
     let producer = &mut connect(&cluster)[1];
     // Snapchat/KeyDB#820: two masters give one item to two clients.
@@ -98,7 +98,7 @@ fn timed_clients_that_wait_in_three_regions_share_the_work_once() {
 /// never ends after a fail-over.
 #[test]
 fn timed_a_timeout_runs_on_through_a_wake_up_and_a_change_of_the_home() {
-    let scratch = Scratch::alone("reported-timeouts");
+    let scratch = Scratch::new("reported-timeouts");
     let (mut cluster, mut waiters) = three_regions(&scratch);
     let old = home(&cluster);
     let [first, second] = [1, 2].map(|step| (old + step) % 3);

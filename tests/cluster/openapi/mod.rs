@@ -145,7 +145,7 @@ fn save_document(node: &NodeProcess, directory: &Path) {
 }
 
 fn here() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("api/openapi")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/openapi")
 }
 
 /// Returns the command for the Python that has Schemathesis.

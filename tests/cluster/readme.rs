@@ -115,8 +115,7 @@ fn follow_recipe(title: &str) {
     let mut sections = include_str!("../../docs/recipes.md").split("\n## ");
     let section = sections.find(|section| section.starts_with(title)).expect("the recipe is there");
     let (name, uses_redis) = (title.replace(' ', "-"), section.contains("redis-cli"));
-    // The home of a queue database closes its connections if its peers stall for 2 s.
-    let scratch = if uses_redis { Scratch::alone(&name) } else { Scratch::new(&name) };
+    let scratch = Scratch::new(&name);
     let builder = Cluster::build(scratch.path()).nodes(3).faults();
     let mut cluster = if uses_redis { builder.redis() } else { builder }.start().expect("it starts");
     if uses_redis || section.contains("strong.") {
@@ -218,6 +217,7 @@ fn the_recipe_for_a_queue_prints_what_it_shows() {
     follow_recipe("A queue");
 }
 
+/// The home of a queue database closes its connections if its peers stall for 2 s.
 #[test]
 fn timed_the_recipe_for_jobs_prints_what_it_shows() {
     follow_recipe("Jobs in several regions");
