@@ -8,6 +8,8 @@ mod program_87152d8;
 mod program_3b63dc9;
 #[path = "49ff53d/program.rs"]
 mod program_49ff53d;
+#[path = "77aaad12/program.rs"]
+mod program_77aaad12;
 mod recent;
 
 use anyhow::Result;
