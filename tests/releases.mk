@@ -2,7 +2,7 @@
 
 # The release with which `make upgrade-test` and `make semver` compare. PREVIOUS_BIN=file names a
 # ready binary of it.
-PREVIOUS = 49ff53d
+PREVIOUS = 77aaad12
 PREVIOUS_DIRECTORY = $(TARGET_DIRECTORY)/release-$(PREVIOUS)
 PREVIOUS_BIN ?= $(PREVIOUS_DIRECTORY)/target/release/meridian
 
@@ -12,7 +12,7 @@ SEMVER = $(TOOLS)/semver-$(SEMVER_VERSION)/bin/cargo-semver-checks
 
 .PHONY: upgrade-test semver
 upgrade-test: export MERIDIAN_PREVIOUS_BIN = $(abspath $(PREVIOUS_BIN))
-upgrade-test: $(PREVIOUS_BIN) build ## upgrades a cluster of the previous release under load
+upgrade-test: $(PREVIOUS_BIN) build ## upgrades a cluster of the previous release under load, and compares its answers
 	$(SUITE) upgrade -- --nocapture --test-threads 1
 
 # `minor` forbids every break, whatever the crates' version says.
