@@ -2,6 +2,7 @@
 //! back, and upgraded again, while clients write. `MERIDIAN_PREVIOUS_BIN` names the binary of the
 //! previous release.
 
+mod answers;
 mod load;
 
 use anyhow::{Result, ensure};
