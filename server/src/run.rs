@@ -116,7 +116,7 @@ fn run_once(config: &Config, is_unoptimized: bool) -> anyhow::Result<bool> {
     let outbox = Arc::new(Outbox::new(core.shards.system(), metrics.peer_messages_dropped.clone()));
     let (reply_router, reply_queues) = ReplyRouter::new(runtime_count());
     let destinations = Destinations { outbox: outbox.clone(), reply_router };
-    data_dir.raise_format(node.versions().own().format_written())?;
+    migration::raise_format(&data_dir, &node)?;
     disk.begin()?;
     let (node, threads) =
         driver::start(&core, node, &rocks, data_dir.clone(), metrics.clone(), destinations, on_end.clone())?;

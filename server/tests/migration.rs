@@ -6,6 +6,7 @@ use meridian_core::migration::Migration;
 use meridian_core::name::ShardCount;
 use meridian_core::node::{Config, Node, OpenError};
 use meridian_core::storage::{Batch, MemStorage, Read as _, Space, Storage as _};
+use meridian_core::version::FORMAT;
 use meridian_server::disk::rocks::Rocks;
 use meridian_tests::released;
 use std::ops::ControlFlow;
@@ -45,7 +46,7 @@ fn migrated(mut disk: MemStorage, config: &Config) -> Result<MemStorage, OpenErr
 fn a_migration_goes_on_after_a_crash_at_any_row() -> anyhow::Result<()> {
     for node in ["n2", "n3"] {
         let whole = migrated(old_rows(node)?, &Config { portion_rows: 1, ..config() })?;
-        assert!(Node::open(config(), &whole, OriginId(1))?.versions().own().is_switched());
+        assert!(Node::open(config(), &whole, OriginId(1))?.versions().own().has_format(FORMAT));
         assert!(whole.unsynced() > 20, "each row is a batch");
         for kept in 0..whole.unsynced() {
             let mut disk = whole.clone();

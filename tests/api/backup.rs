@@ -85,18 +85,8 @@ fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeat
 }
 
 #[test]
-fn a_map_with_more_counters_than_a_delete_resets_is_replaced_and_deleted() {
+fn a_map_with_many_counters_is_replaced_and_deleted_at_once() {
     let scratch = Scratch::new("backup-counters");
-    let node = NodeProcess::start(&scratch.path().join("node"), &["--shards=2", "--hold-version"]).unwrap();
-    let other = restore_over_many_counters(&node, &scratch);
-    assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 413);
-    assert_eq!(send(&node, "POST", "/v1/delete/b?key64=bQ", "").json()["keys"], 1);
-    assert_eq!(node.prints(&["export", "b"]), other);
-}
-
-#[test]
-fn after_the_switch_a_map_with_many_counters_is_replaced_and_deleted_at_once() {
-    let scratch = Scratch::new("backup-counters-switched");
     let node = start(&scratch, "node", "2");
     let other = restore_over_many_counters(&node, &scratch);
     assert_eq!(send(&node, "DELETE", "/v1/kv/b/m", "").status, 204);

@@ -125,8 +125,8 @@ fn check_all_nodes(cluster: &Cluster, content: &ExpectedValues) {
 
 /// Starts three nodes with data, and stops the third. A bit is flipped in each of its tables of
 /// heads.
-fn with_damaged_heads(scratch: &Scratch, options: &[&str]) -> (Cluster, ExpectedValues) {
-    let mut cluster = Cluster::start_with(scratch.path(), 3, options).expect("the cluster works");
+fn with_damaged_heads(scratch: &Scratch) -> (Cluster, ExpectedValues) {
+    let mut cluster = Cluster::start(scratch.path(), 3).expect("the cluster works");
     let content = write_content(&cluster);
     cluster.nodes[N3].terminate().expect("the cluster works");
     for table in tables(&cluster.nodes[N3], "head") {
@@ -138,9 +138,8 @@ fn with_damaged_heads(scratch: &Scratch, options: &[&str]) -> (Cluster, Expected
 #[test]
 fn a_flipped_bit_in_a_table_is_repaired_while_clients_read() {
     let scratch = Scratch::new("damage-table");
-    // Any write could start a compaction that meets the damage before a client does. The version
-    // is held, because a node rewrites rows on its own after the switch.
-    let (mut cluster, content) = with_damaged_heads(&scratch, &["--hold-version"]);
+    // Any write could start a compaction that meets the damage before a client does.
+    let (mut cluster, content) = with_damaged_heads(&scratch);
     // While no other node has the data, the node serves what it can read.
     cluster.nodes[0].kill().unwrap();
     cluster.nodes[1].kill().unwrap();
@@ -167,7 +166,7 @@ fn a_flipped_bit_in_a_table_is_repaired_while_clients_read() {
 #[test]
 fn a_cluster_is_not_healthy_while_a_damaged_node_waits_to_restart() {
     let scratch = Scratch::new("damage-status");
-    let (mut cluster, content) = with_damaged_heads(&scratch, &["--hold-version"]);
+    let (mut cluster, content) = with_damaged_heads(&scratch);
     cluster.nodes[N3].restart().unwrap();
     let node = &cluster.nodes[N3];
     let open = node.begin_put().unwrap();
@@ -182,7 +181,7 @@ fn a_cluster_is_not_healthy_while_a_damaged_node_waits_to_restart() {
 #[test]
 fn damage_found_by_a_listing_is_repaired() {
     let scratch = Scratch::new("damage-listing");
-    let (mut cluster, content) = with_damaged_heads(&scratch, &[]);
+    let (mut cluster, content) = with_damaged_heads(&scratch);
     cluster.nodes[N3].spawn().unwrap();
     let node = &cluster.nodes[N3];
     let is_repaired = || lists_all(node, &content) && damaged_db(node, 1).join("RECOVERED").exists();
@@ -194,8 +193,7 @@ fn damage_found_by_a_listing_is_repaired() {
 #[test]
 fn damage_found_by_a_compaction_is_repaired() {
     let scratch = Scratch::new("damage-compaction");
-    // After the version switch a node counts its rows once, and might find the damage that way.
-    let (mut cluster, mut content) = with_damaged_heads(&scratch, &["--hold-version"]);
+    let (mut cluster, mut content) = with_damaged_heads(&scratch);
     // Each stop writes a table, and several tables trigger a compaction. A PUT of a new key reads
     // only the filter of a table of heads, not its rows.
     for round in 0.. {

@@ -126,16 +126,3 @@ fn a_leader_that_is_far_from_the_others_makes_way() -> Result<()> {
         .wait_status(|status| matches!(status["strong"]["leader"].as_str(), Some("n2" | "n3")))?;
     Ok(())
 }
-
-#[test]
-fn leaders_and_witnesses_wait_for_the_switch() -> Result<()> {
-    let scratch = Scratch::new("leaders-held");
-    let builder = Cluster::build(scratch.path()).node("n1", &["--hold-version"]).node("n2", &[]);
-    let mut cluster = builder.node("w", &["--witness"]).start()?;
-    assert_eq!(cluster.nodes[0].administer("leaders?order=n2")?.field("code"), "not_available");
-    assert_eq!(cluster.nodes[0].status()?["leaders"]["witnesses"], json!([]));
-    cluster.nodes[0].kill()?;
-    cluster.nodes[0].remove_option("--hold-version");
-    cluster.nodes[0].restart()?;
-    cluster.wait_voters(3, 0).map(drop)
-}

@@ -436,7 +436,7 @@ fn an_empty_node_is_not_ready_before_it_reaches_a_peer() {
     wait_until(|| failed() > 0, || "no request has failed".into());
     assert_eq!(failed(), 1, "the write has failed, and the probe has not");
     let pop = second.request("POST", "/v1/kv/b/list", &[], br#"{"op":"pop"}"#).unwrap();
-    assert_eq!(pop.field("code"), "not_ready", "it has yet to hear of the version switch");
+    assert_eq!(pop.field("code"), "not_ready");
     let seen = second.get("/v1/cluster/convergence").unwrap();
     assert_eq!(seen.field("converged"), "false", "the node is connected to no peer: {}", seen.text());
     let seen = second.get("/v1/cluster").unwrap();

@@ -221,11 +221,6 @@ fn requests_that_would_break_the_promise_are_refused() -> Result<()> {
     let last = cluster.nodes[0].administer("plan/commit?placement=eu&copies=de=1")?;
     assert_refused(&last, 409, "members_conflict");
     assert!(last.text().contains("at most 16"));
-
-    let held = NodeProcess::start(&scratch.path().join("held"), &["--hold-version"])?;
-    for answer in [put(&held, "users@eu/1")?, held.administer("plan?placement=eu&copies=de=1")?] {
-        assert_refused(&answer, 400, "not_available");
-    }
     Ok(())
 }
 

@@ -6,11 +6,10 @@ use meridian_core::coordinator::CoordinatorConfig;
 use meridian_core::id::{NodeId, OriginId, RequestId};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
-use meridian_core::replica::write::Write;
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
-use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
-use meridian_tests::lab::{Lab, config, node_id, put};
-use meridian_tests::writes::{disable, enable, write_of};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version};
+use meridian_tests::lab::{config, node_id, put};
+use meridian_tests::writes::write_of;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -43,13 +42,16 @@ impl Nodes {
         nodes
     }
 
-    /// Returns three stopped nodes with data of format 8.
-    fn of_format_8() -> Nodes {
+    /// Returns three stopped nodes with data of an old format, and with this row for the version.
+    fn of_format(format: u64, version: Option<Version>) -> Nodes {
         let mut nodes = Nodes::held();
         (0..3).for_each(|at| nodes.stop(at));
         let mut batch = Batch::default();
-        batch.put(Space::Meta, vec![1], sealed_meta(1, &[FORMAT_OLDEST as u8, 1]));
-        batch.delete(Space::Meta, vec![0x10]);
+        batch.put(Space::Meta, vec![1], sealed_meta(1, &[format as u8, 1]));
+        match version {
+            Some(version) => batch.put(Space::Meta, vec![0x10], sealed_meta(0x10, &version.to_bytes())),
+            None => batch.delete(Space::Meta, vec![0x10]),
+        }
         nodes.disks[..3].iter_mut().for_each(|disk| disk.write(&batch).expect("the disk works"));
         nodes
     }
@@ -135,7 +137,7 @@ fn the_switch_waits_for_absent_members_and_for_gateways() {
 
 #[test]
 fn nodes_of_format_8_hash_no_key_until_all_of_them_have_started() {
-    let mut nodes = Nodes::of_format_8();
+    let mut nodes = Nodes::of_format(FORMAT_OLDEST, None);
     let backup = nodes.disks[0].clone();
     (0..2).for_each(|at| nodes.start(at, config()));
     // An empty node that joins nobody hashes all keys, until it meets them.
@@ -156,12 +158,22 @@ fn nodes_of_format_8_hash_no_key_until_all_of_them_have_started() {
 }
 
 #[test]
-fn the_previous_release_gets_the_notices_that_it_would_send() {
-    let version = Version { format: FORMAT_PREVIOUS, keys: KeyRule { founded_ms: 5, hashed_from_ms: 6 } };
-    let notice = VersionNotice { version, format_max: FORMAT, founder: OriginId(7) };
-    let bytes = notice.for_previous_release().map(|notice| notice.to_bytes());
-    assert_eq!(bytes, Some(vec![3, 5, 6, 0, 0, 0, 0, 0, 0, 0, 0, 0]));
-    assert_eq!(VersionNotice { version: Version::of(FORMAT), ..notice }.for_previous_release(), None);
+fn a_node_of_format_9_has_format_10_when_it_opens_alone_and_keeps_its_rule_for_keys() {
+    let keys = KeyRule { founded_ms: 5, hashed_from_ms: 6 };
+    // A release that has migrated format 4 may have written no row.
+    for (row, keys) in [(Some(Version { format: 9, keys }), keys), (None, KeyRule::FROM_START)] {
+        let mut nodes = Nodes::of_format(9, row);
+        let raised = Version { format: 10, keys };
+        nodes.start(0, config());
+        assert_eq!(nodes.running[&0].versions().own(), raised);
+        assert_eq!(nodes.settle(), raised, "the switch waits for the others");
+        for (row, body) in [(1, vec![10, 1]), (0x10, raised.to_bytes())] {
+            let stored = nodes.disks[0].rows(Space::Meta).find(|(key, _)| *key == [row]);
+            assert_eq!(stored.map(|(_, value)| value.to_vec()), Some(sealed_meta(row, &body)));
+        }
+        (1..3).for_each(|at| nodes.start(at, config()));
+        assert_eq!(nodes.settle(), Version { format: FORMAT, keys });
+    }
 }
 
 #[test]
@@ -170,7 +182,7 @@ fn a_backup_and_an_empty_disk_get_the_decision_of_their_cluster() {
     let backup = nodes.disks[0].clone();
     (0..3).for_each(|at| nodes.start(at, config()));
     let version = nodes.settle();
-    assert!(version.is_switched());
+    assert!(version.has_format(FORMAT));
     let empty = MemStorage::default;
     for (disk, config) in [(backup.clone(), config()), (empty(), joining()), (empty(), config())] {
         nodes.disks[0] = disk;
@@ -202,33 +214,18 @@ fn empty_nodes_that_meet_each_other_first_wait_for_their_cluster() {
 }
 
 #[test]
-fn a_disable_is_a_write_of_its_own_while_the_version_is_held() {
-    let mut nodes = Lab::with(2, Config { holds_version: true, ..config() });
-    nodes.write(0, "dark", enable());
-    nodes.exchange();
-    nodes.write(0, "dark", Write::Delete);
-    nodes.write(1, "dark", disable());
-    nodes.exchange();
-    nodes.reads("dark", ["off", "off"]);
-}
-
-#[test]
-fn after_the_switch_a_node_stores_that_it_waits_to_be_admitted() {
-    for (config, is_switched) in [(holding(), false), (config(), true)] {
-        let mut nodes = Nodes::held();
-        (0..3).for_each(|at| nodes.start(at, config.clone()));
+fn a_node_stores_that_it_waits_to_be_admitted() {
+    let mut nodes = Nodes::held();
+    // The member that is left can admit nobody.
+    (1..3).for_each(|at| nodes.stop(at));
+    nodes.start(3, holding());
+    let strangers = |nodes: &mut Nodes| {
         nodes.settle();
-        // The member that is left can admit nobody.
-        (1..3).for_each(|at| nodes.stop(at));
-        nodes.start(3, config.clone());
-        let strangers = |nodes: &mut Nodes| {
-            nodes.settle();
-            nodes.write(3);
-            let row = nodes.disks[3].rows(Space::Meta).find(|(row, _)| *row == [22]);
-            row.map(|(_, value)| value.windows(16).any(|id| id == node_id(3).0.to_be_bytes()))
-        };
-        assert_eq!(strangers(&mut nodes), is_switched.then_some(true));
-        nodes.start(1, config);
-        assert_eq!(strangers(&mut nodes), None);
-    }
+        nodes.write(3);
+        let row = nodes.disks[3].rows(Space::Meta).find(|(row, _)| *row == [22]);
+        row.map(|(_, value)| value.windows(16).any(|id| id == node_id(3).0.to_be_bytes()))
+    };
+    assert_eq!(strangers(&mut nodes), Some(true));
+    nodes.start(1, holding());
+    assert_eq!(strangers(&mut nodes), None);
 }

@@ -1,6 +1,6 @@
 //! Collections beyond core's limits of 1,000 operations and 10,000 members or counters.
 
-use crate::setup::{connect_all, expect, numbered, repeat_until, scan, start};
+use crate::setup::{connect_all, expect, numbered, scan, start};
 use meridian_harness::Scratch;
 use meridian_harness::resp::Frame;
 
@@ -113,28 +113,14 @@ fn a_kill_after_a_flush_or_a_large_deletion_brings_nothing_back() {
 #[test]
 fn a_command_that_must_wait_fails_no_other_one_of_its_pipeline() {
     let scratch = Scratch::new("redis-pipeline");
-    // Before the switch, a key that hides this many rows cannot be read until they are purged.
-    let mut cluster = start(&scratch, &["--hold-version --region=eu", "--hold-version --region=us"]);
-    cluster.nodes[1].kill().unwrap();
+    let mut cluster = start(&scratch, &["--region=eu", "--region=us"]);
+    cluster.wait_healthy().unwrap();
     let connection = &mut cluster.nodes[0].redis_client();
-    expect(connection, &format!("SADD k {}; PEXPIRE k 1", numbered("m#", 2 * COUNT)));
-    repeat_until(connection, "EXISTS k", "0");
-    expect(connection, "SADD k zoe -> 1; MEMORY USAGE k -> -ERR unsupported command 'memory': not all…");
-    for command in [
-        "ZADD z 1 m",
-        "INCRBYFLOAT z 0.5",
-        "HINCRBYFLOAT z f 0.5",
-        "RPUSH z a",
-        "XADD z * a b",
-        "PFADD z a",
-        "JSON.SET z $ 1",
-        "BOUNDED.INCRBY z 1",
-    ] {
-        let reply = connection.say(command);
-        assert!(reply.starts_with("-ERR") && reply.contains("not all nodes are upgraded"), "{reply}");
-    }
-    assert_eq!(connection.ask("INFO keyspace").text(), "# Keyspace\r\n", "a count would read all keys");
-    let replies = connection.pipeline(&["SCARD k", "INCR n", "SCARD k", "INCR n"]).unwrap();
+    expect(connection, "BOUNDED.INCRBY k 90 -> 90");
+    cluster.wait_converged().unwrap();
+    // A sale of everything waits in vain for the share of the other node.
+    cluster.nodes[1].kill().unwrap();
+    let replies = connection.pipeline(&["BOUNDED.INCRBY k -90", "INCR n"].repeat(2)).unwrap();
     let words: Vec<_> =
         replies.iter().map(|reply| reply.to_string().split(' ').next().unwrap().to_owned()).collect();
     assert_eq!(words, ["-TRYAGAIN", "1", "-TRYAGAIN", "2"]);

@@ -96,27 +96,6 @@ fn a_unit_keeps_to_its_database_and_to_16_mib() {
     assert_eq!(policy.field("code"), "bucket_invalid");
 }
 
-#[test]
-fn there_is_no_queue_database_before_the_version_switch() {
-    let scratch = Scratch::new("queue-held");
-    let cluster = start(&scratch, &["--hold-version"]);
-    let connection = &mut cluster.nodes[0].redis_client();
-    expect(connection, "SELECT 16 -> -ERR DB index is out of range: not all nodes are upgraded…");
-    expect(
-        connection,
-        r#"MULTI; SELECT 16; SET k v; EXEC; GET k -> "v"; CONFIG GET databases -> ["databases", "16"]"#,
-    );
-    for (method, target) in
-        [("PUT", "/v1/kv/queue:16/k"), ("GET", "/v1/kv/queue:16/k"), ("GET", "/v1/kv/queue:16")]
-    {
-        assert_eq!(
-            cluster.nodes[0].request(method, target, &[], b"").unwrap().field("code"),
-            "not_available",
-            "{target}"
-        );
-    }
-}
-
 /// A home loses its role if a script takes seconds, as these do on a busy machine.
 #[test]
 fn timed_a_refused_command_fails_no_other_one_of_its_pipeline() {

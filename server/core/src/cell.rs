@@ -89,8 +89,7 @@ impl Type {
         !matches!(self, Type::Set | Type::Map) && !self.is_flat()
     }
 
-    /// True for the types whose elements have [flat paths](crate::path). No field has such a type,
-    /// and they need the version switch.
+    /// True for the types whose elements have [flat paths](crate::path). No field has such a type.
     pub fn is_flat(self) -> bool {
         self >= Type::Sorted
     }

@@ -279,8 +279,8 @@ impl Encode for KeyCounts {
     }
 }
 
-/// The part of a replica that the counts cover. Older formats have none, so a replica counts its
-/// rows once after the switch: first the cells, and then the keys of the databases.
+/// The part of a replica that the counts cover. Formats before 10 have none, so a replica counts
+/// its rows once: first the cells, and then the keys of the databases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Coverage {
     /// Nothing is counted.

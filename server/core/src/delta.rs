@@ -49,14 +49,11 @@ pub struct Delta {
     pub hlc: Hlc,
     /// The change of the receipts, if the request has an `Idempotency-Key`.
     pub receipts: Option<ReceiptChange>,
-    /// The database from which the delta removes everything in its past, before the changes. Only
-    /// made after the version switch.
+    /// The database from which the delta removes everything in its past, before the changes.
     pub flush: Option<Bucket>,
-    /// True if the delta must be applied together with the one before it of the same origin. Only
-    /// set after the version switch.
+    /// True if the delta must be applied together with the one before it of the same origin.
     pub continues: bool,
-    /// True if the delta adds data for a command that frees as much, like the push of a move. Only
-    /// set after the version switch.
+    /// True if the delta adds data for a command that frees as much, like the push of a move.
     pub is_of_removal: bool,
     /// The changed keys, ascending by bucket and key.
     pub changes: Vec<Change>,
@@ -79,7 +76,7 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Kills the members and fields of the key that lie in the delta's past, and ends the slots of
-    /// these fields. Only made after the version switch. See [`crate::wipes`].
+    /// these fields. See [`crate::wipes`].
     Wipe {
         /// The first generation that stays.
         below: Generation,
@@ -115,7 +112,7 @@ pub enum Effect {
         dots: Vec<Dot>,
     },
     /// Turns enables of a flag into disables. They keep their dots, so a concurrent removal kills
-    /// them. Only made after the version switch.
+    /// them.
     Disable {
         /// The dots of the enables, ascending.
         dots: Vec<Dot>,

@@ -109,9 +109,9 @@ pub enum Message {
     Strong(Box<StrongMessage>),
     /// A message about a publication.
     Channel(Box<ChannelMessage>),
-    /// A message about the home of queue databases. Only sent after the version switch.
+    /// A message about the home of queue databases.
     Promise(PromiseMessage),
-    /// A request for rights to a bounded counter. Only sent after the version switch.
+    /// A request for rights to a bounded counter.
     Rights(Box<RightsRequest>),
 }
 

@@ -121,11 +121,6 @@ impl Bucket {
         PlacementName::new(&[first, second])
     }
 
-    /// True if the previous release refuses the name.
-    pub fn needs_switch(&self) -> bool {
-        self.is_queue() || self.placement().is_some()
-    }
-
     /// True for the system's own buckets. They have no policies.
     pub fn is_system(&self) -> bool {
         self.0.starts_with('_')

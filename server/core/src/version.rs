@@ -10,9 +10,9 @@ use alloc::vec::Vec;
 /// The newest data format. A node writes it after the switch.
 pub const FORMAT: u64 = 10;
 /// The data format of the previous release. A node writes it until the switch.
-pub const FORMAT_PREVIOUS: u64 = 9;
-/// The oldest data format that opens without a migration. Its rows are valid in
-/// [`FORMAT_PREVIOUS`], which a node has from then on.
+pub const FORMAT_PREVIOUS: u64 = 10;
+/// The oldest data format that opens without a migration. Its rows, and those of format 9, are
+/// valid in [`FORMAT_PREVIOUS`], which a node has from then on.
 pub const FORMAT_OLDEST: u64 = 8;
 
 /// The decision which idempotency keys have hashed names. Of two rules, every node keeps the
@@ -72,9 +72,15 @@ impl Version {
         self.format.max(FORMAT_PREVIOUS)
     }
 
-    /// True if the node may write and send what the previous release cannot read.
-    pub fn is_switched(self) -> bool {
-        self.format == FORMAT
+    /// True if the node may write and send the bytes that came with a format. A feature names the
+    /// number of its format, so that it stays on when [`FORMAT`] rises.
+    pub fn has_format(self, format: u64) -> bool {
+        self.format_written() >= format
+    }
+
+    /// True for a format that this build raises when it opens. A peer that has it is refused.
+    pub fn is_too_old(self) -> bool {
+        (FORMAT_OLDEST..FORMAT_PREVIOUS).contains(&self.format)
     }
 }
 
@@ -90,19 +96,12 @@ pub struct VersionNotice {
 }
 
 impl VersionNotice {
-    /// Returns the notice for a node of the previous release; `None` after the switch.
-    ///
-    /// It names no founder. So such a node refuses the sender while it holds format 8, instead of
-    /// following it to format 9. After its own switch it ignores the founder.
-    pub fn for_previous_release(self) -> Option<VersionNotice> {
-        let notice = VersionNotice { format_max: FORMAT_PREVIOUS, founder: OriginId(0), ..self };
-        (!self.version.is_switched()).then_some(notice)
-    }
-
     /// True if the sender must take no data from a peer, because the peer has switched with another
     /// cluster. Members of the sender's cluster may be unable to read that data.
     pub fn refuses(self, peer: VersionNotice) -> bool {
-        self.version.format == FORMAT_PREVIOUS && peer.version.is_switched() && peer.founder != self.founder
+        self.version.format == FORMAT_PREVIOUS
+            && peer.version.format > FORMAT_PREVIOUS
+            && peer.founder != self.founder
     }
 }
 

@@ -8,7 +8,6 @@
 use crate::call::{self, BYTES_MAX, Budget, Call, ROWS_MAX};
 use crate::codec;
 use crate::command::Command;
-use crate::commands::flush::Flush;
 use crate::commands::streams::groups;
 use crate::error::Error;
 use crate::lua::{self, ScriptTime};
@@ -163,9 +162,7 @@ pub struct Run {
     reply_bytes: usize,
     /// True if its writes to a queue database have done more than remove.
     has_added: bool,
-    /// The state of the first unit, if it is a FLUSHDB or FLUSHALL that goes in steps.
-    flush: Option<Flush>,
-    /// Number of records that it has removed, if it is an XGROUP that goes in steps.
+    /// Number of records that the first unit has removed, if it is an XGROUP that goes in steps.
     shed: usize,
     /// The next step, if the last one has decided it.
     decided: Option<Next>,
@@ -184,7 +181,6 @@ impl Run {
             spent,
             reply_bytes: 0,
             has_added: false,
-            flush: None,
             shed: 0,
             decided: None,
         }
@@ -209,7 +205,7 @@ impl Run {
         let mut bytes = 0;
         let mut script_time = Duration::ZERO;
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
-            let Run { job: Job { units, terms, shards }, written, flush, shed, script_time_max, .. } = self;
+            let Run { job: Job { units, terms, shards }, written, shed, script_time_max, .. } = self;
             let Some(unit) = units.front().filter(|unit| is_transaction || !unit.writes()) else { break };
             // A read that exceeds its rows runs again with more.
             let (rows_max, longer) = match length.take() {
@@ -221,7 +217,7 @@ impl Run {
             let (budget, time) = (Budget::new(rows_max, BYTES_MAX), ScriptTime::new(*script_time_max));
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, time, written);
             call.shed = *shed;
-            let outcome = run_unit(unit, flush, &mut call);
+            let outcome = run_unit(unit, &mut call);
             *shed = call.shed;
             // A write costs about as much as a few reads.
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
@@ -264,7 +260,7 @@ impl Run {
     pub fn rehearse(&self, snapshot: &mut dyn Store, audience: &dyn Audience, is_brief: bool) -> bool {
         let Job { units, terms, shards } = &self.job;
         let (store, written) = (&mut Rehearsal(snapshot), &mut Vec::new());
-        let (mut rows, mut bytes, mut flush) = (0, 0, self.flush.clone());
+        let (mut rows, mut bytes) = (0, 0);
         let mut script_time = ScriptTime::new(REHEARSAL_TIME_MAX);
         for unit in units {
             if is_brief
@@ -275,7 +271,7 @@ impl Run {
             let rows_max = if unit.writes() && !is_brief { ROWS_MAX } else { STEP_ROWS_MAX };
             let budget = Budget::new(rows_max, BYTES_MAX);
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, script_time, written);
-            let outcome = lua::rehearse(|| step_unit(unit, &mut flush, &mut call));
+            let outcome = lua::rehearse(|| step_unit(unit, &mut call));
             if call.budget.is_exceeded {
                 return false;
             }
@@ -283,7 +279,7 @@ impl Run {
             bytes += unit.size();
             script_time = call.script_time;
             let is_refused = outcome.is_err_and(|error| error.passing_refusal().is_some());
-            if is_refused || flush.is_some() || rows >= STEP_ROWS_MAX || bytes >= STEP_BYTES_MAX {
+            if is_refused || rows >= STEP_ROWS_MAX || bytes >= STEP_BYTES_MAX {
                 break;
             }
         }
@@ -292,18 +288,18 @@ impl Run {
 
     fn finish(&mut self, reply: Reply) {
         self.spent.extend(self.job.units.pop_front().filter(Unit::writes));
-        (self.flush, self.shed) = (None, 0);
+        self.shed = 0;
         self.reply_bytes += reply.footprint();
         self.replies.push(reply);
     }
 }
 
 /// Runs a unit, and keeps or undoes its writes. Returns `None` after a step of a command that has
-/// more to delete. A flush keeps each step, so that its repetition gets further.
-fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
+/// more to delete.
+fn run_unit(unit: &Unit, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
     let written = call.written.len();
-    let outcome = step_unit(unit, flush, call);
-    if flush.is_none() && outcome.as_ref().is_err_and(Error::undoes) {
+    let outcome = step_unit(unit, call);
+    if outcome.as_ref().is_err_and(Error::undoes) {
         call.undo(written);
     } else {
         call.keep();
@@ -311,22 +307,9 @@ fn run_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Resu
     outcome
 }
 
-fn step_unit(unit: &Unit, flush: &mut Option<Flush>, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
+fn step_unit(unit: &Unit, call: &mut Call<'_>) -> Result<Option<Reply>, Error> {
     call.queue = unit.queue();
     match unit {
-        Unit::Command(command)
-            if command.spec().keys == Keys::Database
-                && command.spec().writes()
-                && (flush.is_some() || !call.writer().can_flush()) =>
-        {
-            command.admit(call)?;
-            call.database = command.database();
-            let flush = match flush {
-                Some(begun) => begun,
-                None => flush.insert(Flush::begin(call, command.words())?),
-            };
-            Ok(flush.step(call)?.then_some(Reply::OK))
-        }
         Unit::Command(command) if command.spec().name == "xgroup" => {
             let key = &command.admit(call)?[0];
             call.database = command.database();

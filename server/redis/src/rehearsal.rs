@@ -63,10 +63,6 @@ impl Writer for Rehearsal<'_> {
         result.expect("the store has read")
     }
 
-    fn can_flush(&self) -> bool {
-        true
-    }
-
     fn flush(&mut self, _: ShardId, _: &Bucket) -> Result<(), Refusal> {
         Ok(())
     }

@@ -46,9 +46,6 @@ pub trait Writer {
     /// Writes a key.
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal>;
 
-    /// True if [`Writer::flush`] may be called.
-    fn can_flush(&self) -> bool;
-
     /// Removes all keys that a database has in a shard.
     fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal>;
 
@@ -132,10 +129,6 @@ impl Writer for Transaction<'_> {
         self.write(key, request)
     }
 
-    fn can_flush(&self) -> bool {
-        self.cluster().can_flush
-    }
-
     fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal> {
         self.flush(shard, database)
     }
@@ -161,7 +154,7 @@ impl Writer for Transaction<'_> {
     }
 
     fn has_other_regions(&self) -> bool {
-        self.cluster().has_other_regions
+        self.has_other_regions()
     }
 
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {

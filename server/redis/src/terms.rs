@@ -2,7 +2,7 @@
 //! which runs a script can check each of its accesses.
 
 use crate::error::Error;
-use meridian_core::name::{Bucket, DATABASES};
+use meridian_core::name::Bucket;
 
 /// The rights and limits of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,12 +21,6 @@ impl Terms {
     /// Returns the terms of a client that may use all keys.
     pub fn unlimited(value_bytes_max: usize) -> Terms {
         Terms { reads: u32::MAX, writes: u32::MAX, prefix: Vec::new(), value_bytes_max }
-    }
-
-    /// Returns the terms without the queue databases, as the previous release reads them.
-    pub fn without_queues(&self) -> Terms {
-        let merging = (1 << DATABASES) - 1;
-        Terms { reads: self.reads & merging, writes: self.writes & merging, ..self.clone() }
     }
 
     /// Checks the right to read or write all keys of a database that begin with `start`.

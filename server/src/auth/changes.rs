@@ -12,9 +12,7 @@ use crate::peers::PeerView;
 use futures_util::future::join_all;
 use meridian_api::error::Code;
 use meridian_api::token::{CreatedToken, NewToken, RevokedToken, TokenList};
-use meridian_core::name::Bucket;
 use meridian_core::node::{AtomicBatch, Reply, Request};
-use meridian_core::types::Refusal;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -39,11 +37,6 @@ impl Access {
     pub async fn create(&self, caller: &Caller, new: &NewToken) -> Result<CreatedToken, Denial> {
         caller.may(Right::Admin)?;
         let (rights, ttl_ms) = check_new(new)?;
-        let needs_switch =
-            rights.buckets.iter().any(|name| Bucket::new(name).is_ok_and(|bucket| bucket.needs_switch()));
-        if needs_switch && !self.node.membership().version().is_switched() {
-            return Err(Denial::new(Code::NotAvailable, Refusal::NotSwitched.to_string()));
-        }
         let mut created = CreatedToken::default();
         created.token = draw_secret()?;
         let subject = serde_json::to_string(new).expect("a token is plain data");

@@ -61,7 +61,7 @@ pub(super) async fn answer(shared: &PeersState, kind: u8, send: SendStream, mut 
         let node = NodeId(receive.read_u128().await?);
         ensure!(shared.table().connection(node).is_none(), "the node is connected");
         match kind {
-            TOPICS => topics::hear(shared, node, true, send, receive).await,
+            TOPICS => topics::hear(shared, node, send, receive).await,
             _ => send_publications(shared, node, send).await,
         }
     };
@@ -84,7 +84,7 @@ async fn follow(shared: &PeersState, node: NodeId) -> anyhow::Result<()> {
     publications.read_u8().await?;
     let subscriptions = open(TOPICS).await?;
     tokio::select! {
-        ended = topics::tell_on(subscriptions, &sender, first, true) => ended,
+        ended = topics::tell_on(subscriptions, &sender, first) => ended,
         ended = messages::read(shared, node, messages::PLAIN, publications) => ended,
     }
 }

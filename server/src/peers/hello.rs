@@ -7,7 +7,7 @@ use crate::identity::Cluster;
 use meridian_core::codec::Encode as _;
 use meridian_core::id::{NodeId, OriginId};
 use meridian_core::name::ShardCount;
-use meridian_core::version::{FORMAT, FORMAT_OLDEST, Version, VersionNotice};
+use meridian_core::version::{FORMAT, Version, VersionNotice};
 use quinn::VarInt;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// The newest version of the protocol.
 const PROTOCOL: u16 = 4;
 /// The protocol of the previous release. A node supports it until the version switch.
-pub(super) const PROTOCOL_PREVIOUS: u16 = 3;
+pub(super) const PROTOCOL_PREVIOUS: u16 = 4;
 /// Maximum bytes of a hello. A longer one ends the connection.
 pub(super) const HELLO_BYTES_MAX: usize = 16 << 10;
 
@@ -37,9 +37,7 @@ pub(super) struct Hello {
     pub(super) member: Member,
     /// Name of the sender's build.
     build: Option<String>,
-    /// The sender's encoded [`VersionNotice`] for protocol 3, if it supports that.
-    notice: Option<Vec<u8>>,
-    /// The same for later protocols.
+    /// The sender's encoded [`VersionNotice`] for protocol 4.
     version: Option<Vec<u8>>,
 }
 
@@ -69,7 +67,7 @@ impl Build {
 
 /// Returns the oldest version of the protocol that a node supports.
 pub(super) fn protocol_min(version: Version) -> u16 {
-    if version.is_switched() { PROTOCOL } else { PROTOCOL_PREVIOUS }
+    if version.has_format(FORMAT) { PROTOCOL } else { PROTOCOL_PREVIOUS }
 }
 
 /// The reason why a connection is closed, which is sent to the other side. The numbers are part of
@@ -130,9 +128,9 @@ impl CloseReason {
             CloseReason::NameInUse => "another process with this node's name is connected",
             CloseReason::OtherSecret => "different cluster secrets",
             CloseReason::NoCommonVersion => {
-                "no common version of the protocol: upgrade the older node. Nodes of data format 8 or earlier \
-                 cannot run beside this release: stop them all and upgrade them, or first let the release 49ff53d \
-                 switch them to format 9"
+                "no common version of the protocol: upgrade the older node. Nodes of data format 9 or earlier \
+                 cannot run beside this release: stop them all and upgrade them, or first let the release 0.2.0 \
+                 switch them to format 10, without --hold-version"
             }
             CloseReason::OtherIdentity => "the certificate belongs to another node",
             CloseReason::Untrusted => "the certificate is revoked or no longer trusted",
@@ -166,7 +164,6 @@ impl Handshake {
             run: format!("{:x}", self.run.0),
             member: own.clone(),
             build: Build::own().name,
-            notice: notice.for_previous_release().map(|notice| notice.to_bytes()),
             version: Some(notice.to_bytes()),
         };
         serde_json::to_vec(&hello).expect("strings and numbers are serializable")
@@ -197,10 +194,9 @@ impl Handshake {
             return Err(CloseReason::OtherHash);
         }
         let run = u64::from_str_radix(&hello.run, 16).map_err(|_| CloseReason::Invalid)?;
-        let notice = if protocol == PROTOCOL_PREVIOUS { hello.notice } else { hello.version };
-        let notice =
-            VersionNotice::from_bytes(&notice.unwrap_or_default()).map_err(|_| CloseReason::Invalid)?;
-        if notice.version.format == FORMAT_OLDEST {
+        let notice = VersionNotice::from_bytes(&hello.version.unwrap_or_default())
+            .map_err(|_| CloseReason::Invalid)?;
+        if notice.version.is_too_old() {
             return Err(CloseReason::NoCommonVersion);
         }
         let build = Build { name: hello.build, protocol };
@@ -253,30 +249,5 @@ mod tests {
         let other_shards = Handshake { shards: ShardCount::new(16).unwrap(), ..handshake(1) };
         assert_eq!(other_shards.check(n1.node(), &hello, BEFORE), Err(CloseReason::OtherShards));
         assert_eq!(ours.check(n1.node(), b"{}", BEFORE), Err(CloseReason::Invalid));
-    }
-
-    #[test]
-    fn protocol_3_is_supported_until_the_switch() {
-        let ours = handshake(1);
-        let n1 = member(&ours, "n1");
-        let hello = |version| String::from_utf8(ours.hello(&n1, notice(version))).unwrap();
-        assert!(hello(BEFORE).contains("[3,4]") && hello(AFTER).contains("[4,4]"));
-        let agreed = |hello: &str, own| {
-            let greeting = ours.check(n1.node(), hello.as_bytes(), own)?;
-            Ok((greeting.build.protocol, greeting.notice))
-        };
-        let with = |versions| hello(BEFORE).replace("[3,4]", versions);
-        let previous = notice(BEFORE).for_previous_release().unwrap();
-        assert_eq!(agreed(&with("[3,3]"), BEFORE), Ok((3, previous)));
-        assert_eq!(agreed(&with("[3,3]"), AFTER), Err(CloseReason::NoCommonVersion));
-        let held = hello(Version::of(FORMAT_OLDEST)).replace("[3,4]", "[2,3]");
-        assert_eq!(agreed(&held, BEFORE), Err(CloseReason::NoCommonVersion));
-        assert_eq!(agreed(&hello(BEFORE), AFTER), Ok((4, notice(BEFORE))));
-        assert_eq!(agreed(&hello(AFTER), BEFORE), Ok((4, notice(AFTER))));
-        for versions in ["[2,2]", "[5,6]", "[4,3]"] {
-            assert_eq!(agreed(&with(versions), BEFORE), Err(CloseReason::NoCommonVersion));
-        }
-        let later = with("[4,5]").replacen('{', "{\"more\":1,", 1);
-        assert_eq!(agreed(&later, AFTER), Ok((4, notice(BEFORE))), "fields of a later version are ignored");
     }
 }

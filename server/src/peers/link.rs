@@ -11,8 +11,7 @@
 //! | bidirectional | 4 | a request for the state of the node (`status`); the answer is one frame |
 //! | bidirectional | 5 | a call of the service that the peer forwards, and the answer, in frames |
 //! | bidirectional | 16 | a request for the newest certificate (`trust`); the answer is one frame |
-//! | bidirectional | 17 | the subscriptions to channels, and their confirmations (`topics`) |
-//! | bidirectional | 18 | like 17, with questions about missed publications |
+//! | bidirectional | 18 | the subscriptions to channels, and their confirmations (`topics`) |
 //! | bidirectional | 19 | a question whether the peer acts on that fitness (`announce`) |
 //! | bidirectional | 20 | a request for a third node, and its answer (`detour`) |
 //! | bidirectional | 21, 22 | publications for a node that is not connected, and its topics (`feed`) |
@@ -23,7 +22,7 @@
 use super::call::CallStream;
 use super::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::{CloseReason, PROTOCOL_PREVIOUS};
+use super::hello::CloseReason;
 use super::messages::{self, SendTerms};
 use super::vectors::{self, Vectors};
 use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics, trust};
@@ -64,8 +63,8 @@ pub(super) async fn serve(
         reader.await
     });
     tasks.spawn(answer_requests(shared.clone(), peer, connection.clone()));
-    tasks.spawn(topics::tell(shared.clone(), peer, connection.clone(), terms.protocol > PROTOCOL_PREVIOUS));
-    if terms.protocol > PROTOCOL_PREVIOUS && shared.passes_on {
+    tasks.spawn(topics::tell(shared.clone(), peer, connection.clone()));
+    if shared.passes_on {
         tasks.spawn(announce::tell(shared.clone(), connection.clone()));
     }
     let reason = tokio::select! {
@@ -210,8 +209,7 @@ async fn answer_request(
             let bundle = shared.endpoint.bundles.borrow().clone();
             trust::answer(&connection, &bundle, send).await
         }
-        topics::REQUEST => topics::hear(&shared, peer, false, send, receive).await,
-        topics::REQUEST_WITH_QUESTIONS => topics::hear(&shared, peer, true, send, receive).await,
+        topics::REQUEST => topics::hear(&shared, peer, send, receive).await,
         inspect::REQUEST => inspect::answer(shared, send, receive).await,
         status::REQUEST => {
             status::answer(&shared, send).await;

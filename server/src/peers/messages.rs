@@ -5,7 +5,7 @@
 use super::PeersState;
 use super::compression::{Compressor, Decompressor};
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
+use super::hello::{CloseReason, protocol_min};
 use super::topics;
 use crate::node::outbox::{Lane, Queues};
 use anyhow::{Context as _, bail, ensure};
@@ -14,7 +14,6 @@ use meridian_core::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
 use meridian_core::report_stream::ReportStream;
-use meridian_core::version::FORMAT_OLDEST;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -75,12 +74,7 @@ pub(super) async fn write(
             connection.close(reason.code(), reason.text().as_bytes());
             bail!(reason.text());
         }
-        while let Some(mut message) = messages.pop_front() {
-            if let Message::Version(notice) = &mut message
-                && terms.protocol == PROTOCOL_PREVIOUS
-            {
-                *notice = notice.for_previous_release().expect("the switch ends the connection");
-            }
+        while let Some(message) = messages.pop_front() {
             writer.add(&shared, message)?;
             if writer.frames.len() < WRITE_BYTES && !messages.is_empty() {
                 continue;
@@ -183,8 +177,8 @@ async fn read_frames(
         let bytes = frame::read_body(&mut stream, length).await?;
         shared.metrics.peer_bytes_received.increment(length as u64);
         let message = decode(&bytes).context("invalid message")?;
-        // An empty node of the previous release may take format 8 from another peer.
-        if matches!(message, Message::Version(notice) if notice.version.format == FORMAT_OLDEST) {
+        // An empty node of the previous release may take format 9 from another peer.
+        if matches!(message, Message::Version(notice) if notice.version.is_too_old()) {
             bail!(CloseReason::NoCommonVersion.text());
         }
         if message.is_repair() {

@@ -3,7 +3,7 @@
 use super::link;
 use super::status::{self, StatusReport};
 use super::vectors::Vectors;
-use super::{Peers, hello, inspect, load};
+use super::{Peers, inspect, load};
 use crate::load::Sample;
 use meridian_core::id::NodeId;
 use meridian_core::inspect::Inspection;
@@ -53,16 +53,13 @@ impl Peers {
     /// Asks a peer for the samples of its load that end after a time.
     ///
     /// # Errors
-    /// The peer is not connected, runs the previous release, or does not answer in time.
+    /// The peer is not connected, or does not answer in time.
     pub(crate) async fn load(
         &self,
         peer: NodeId,
         since_ms: u64,
         time_max: Duration,
     ) -> Result<Vec<Sample>, String> {
-        if self.build(peer).is_some_and(|build| build.protocol == hello::PROTOCOL_PREVIOUS) {
-            return Err("it runs the previous release".into());
-        }
         self.ask(peer, time_max, |connection| async move { load::ask(&connection, since_ms).await }).await
     }
 

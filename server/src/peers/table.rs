@@ -5,7 +5,7 @@ use super::PEER_SILENCE_MAX;
 use super::addresses::Addresses;
 use super::attempts::Attempts;
 use super::claim::ClaimAnswers;
-use super::hello::{Build, CloseReason, PROTOCOL_PREVIOUS};
+use super::hello::{Build, CloseReason};
 use super::members::{Member, Members};
 use super::presence::{Fitness, Presence, ReachedNode};
 use crate::node::clock;
@@ -203,8 +203,7 @@ impl PeerTable {
             let round_trip = link.connection.rtt();
             let has_failed = link.last_packet.elapsed() >= ALIVE
                 || link.failed.is_some_and(|failed| failed.elapsed() < FAILURE_TIME);
-            let announces = link.build.protocol > PROTOCOL_PREVIOUS;
-            let is_catching_up = link.presence.as_ref().map_or(announces, |it| it.is_catching_up);
+            let is_catching_up = link.presence.as_ref().is_none_or(|it| it.is_catching_up);
             let distance = round_trip.max(NEAR) / if self.preferred == Some(id) { 2 } else { 1 };
             // Gateways that are equally near to several nodes choose different ones.
             let order = (
@@ -248,14 +247,12 @@ impl PeerTable {
             }
         }
         for (id, link) in self.links.iter().filter(|(_, link)| link.member.role == Role::Data) {
-            let is_previous = link.build.protocol == PROTOCOL_PREVIOUS;
-            let fitness = match &link.presence {
-                _ if is_previous => Fitness::Current,
-                Some(presence) => presence.fitness,
-                // The first announcement is on its way.
-                None => continue,
-            };
-            reached.insert(*id, ReachedNode { id: *id, fitness, since_ms: Some(link.since_ms), is_previous });
+            // The first announcement may be on its way.
+            let Some(Presence { fitness, .. }) = link.presence else { continue };
+            reached.insert(
+                *id,
+                ReachedNode { id: *id, fitness, since_ms: Some(link.since_ms), is_previous: false },
+            );
         }
         reached.remove(&self.members.own().node());
         reached.into_values().collect()
@@ -267,13 +264,9 @@ impl PeerTable {
         data_nodes.filter_map(|(id, link)| Some((*id, link.presence.as_ref()?.fitness))).collect()
     }
 
-    /// Returns the connected peers that hear announcements.
+    /// Returns the connected peers, which all hear announcements.
     pub(super) fn listeners(&self) -> Vec<NodeId> {
-        self.links
-            .iter()
-            .filter(|(_, link)| link.build.protocol > PROTOCOL_PREVIOUS)
-            .map(|(id, _)| *id)
-            .collect()
+        self.links.keys().copied().collect()
     }
 
     /// Returns the connected node that gets the requests for a node, and its connection.

@@ -3,8 +3,8 @@
 //! A node opens the stream with its first subscription. It sends a frame with [`TopicChanges`]
 //! after each change, and the peer confirms the version in 8 bytes.
 //!
-//! With protocol 4, each change and each confirmation is followed by a flag. After a change, 1 and
-//! a [`LastArrival`] ask what the node may have missed. After its confirmation, 1 and a frame with
+//! Each change and each confirmation is followed by a flag. After a change, 1 and a
+//! [`LastArrival`] ask what the node may have missed. After its confirmation, 1 and a frame with
 //! [`LaterChannels`] answer that.
 
 use super::PeersState;
@@ -20,10 +20,8 @@ use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// The first byte of the stream with protocol 3.
-pub(super) const REQUEST: u8 = 17;
-/// The first byte of the stream with questions.
-pub(super) const REQUEST_WITH_QUESTIONS: u8 = 18;
+/// The first byte of the stream.
+pub(super) const REQUEST: u8 = 18;
 /// QUIC's priority of the stream: that of polls, because clients wait for it.
 const PRIORITY: i32 = 1;
 
@@ -32,14 +30,13 @@ pub(super) async fn tell(
     shared: Arc<PeersState>,
     peer: NodeId,
     connection: Connection,
-    has_questions: bool,
 ) -> anyhow::Result<()> {
     let sender = shared.node.channels().sender(peer);
     let first = sender.next().await;
     let (mut send, receive) = connection.open_bi().await?;
     send.set_priority(PRIORITY)?;
-    send.write_u8(if has_questions { REQUEST_WITH_QUESTIONS } else { REQUEST }).await?;
-    tell_on((send, receive), &sender, first, has_questions).await
+    send.write_u8(REQUEST).await?;
+    tell_on((send, receive), &sender, first).await
 }
 
 /// Tells the changes that were taken first, and all later ones, until the stream fails.
@@ -47,17 +44,14 @@ pub(super) async fn tell_on(
     (mut send, mut receive): (SendStream, RecvStream),
     sender: &TopicSender<'_>,
     mut next: (TopicChanges, Option<LastArrival>),
-    has_questions: bool,
 ) -> anyhow::Result<()> {
     let write = async {
         loop {
             let (changes, question) = &next;
             frame::write(&mut send, &changes.to_bytes()).await?;
-            if has_questions {
-                send.write_u8(question.is_some().into()).await?;
-                if let Some(LastArrival { run, number }) = question {
-                    send.write_all([run.0, *number].map(u64::to_be_bytes).as_flattened()).await?;
-                }
+            send.write_u8(question.is_some().into()).await?;
+            if let Some(LastArrival { run, number }) = question {
+                send.write_all([run.0, *number].map(u64::to_be_bytes).as_flattened()).await?;
             }
             next = sender.next().await;
         }
@@ -65,7 +59,7 @@ pub(super) async fn tell_on(
     let read = async {
         loop {
             let version = receive.read_u64().await?;
-            if has_questions && receive.read_u8().await? == 1 {
+            if receive.read_u8().await? == 1 {
                 let bytes = frame::read(&mut receive, FRAME_BYTES_MAX).await?;
                 sender.close_missed(LaterChannels::from_bytes(&bytes).context("invalid channels")?).await;
             }
@@ -82,7 +76,6 @@ pub(super) async fn tell_on(
 pub(super) async fn hear(
     shared: &PeersState,
     peer: NodeId,
-    has_questions: bool,
     mut send: SendStream,
     mut receive: RecvStream,
 ) -> anyhow::Result<()> {
@@ -93,7 +86,7 @@ pub(super) async fn hear(
         let bytes = frame::read_body(&mut receive, length).await?;
         let changes = TopicChanges::from_bytes(&bytes).context("invalid subscriptions")?;
         let mut after = None;
-        if has_questions && receive.read_u8().await? == 1 {
+        if receive.read_u8().await? == 1 {
             let (run, number) = (OriginId(receive.read_u64().await?), receive.read_u64().await?);
             after = Some(if run == shared.handshake.run { number } else { 0 });
         }
@@ -105,9 +98,7 @@ pub(super) async fn hear(
             awaited = publications;
         }
         send.write_u64(changes.version).await?;
-        if has_questions {
-            send.write_u8(later.is_some().into()).await?;
-        }
+        send.write_u8(later.is_some().into()).await?;
         if let Some(later) = later {
             frame::write(&mut send, &later.to_bytes()).await?;
         }

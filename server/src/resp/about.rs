@@ -4,6 +4,7 @@ use super::server::{KEEPALIVE_TIME, RedisServer};
 use super::slowlog;
 use super::subcommands::{bad_subcommand, subcommand};
 use crate::service::Service;
+use meridian_core::name::DATABASES_ALL;
 use meridian_redis::codec::REQUEST_BYTES_MAX;
 use meridian_redis::error::Error;
 use meridian_redis::glob;
@@ -25,7 +26,7 @@ pub(super) fn config(server: &RedisServer, service: &Service, words: &[Vec<u8>])
         ("appendonly", "yes".into()),
         ("busy-reply-threshold", script_ms.to_string()),
         ("cluster-enabled", "no".into()),
-        ("databases", service.databases().to_string()),
+        ("databases", DATABASES_ALL.to_string()),
         ("latency-monitor-threshold", "0".into()),
         ("latency-tracking", "no".into()),
         ("lua-time-limit", script_ms.to_string()),

@@ -26,9 +26,6 @@ pub(super) fn dispatch(
         return Err(format!("ERR Can't execute '{name}': {allowed}").into());
     } else if pipeline.is_in_multi() && !spec.has(Flag::InMulti) {
         return Err(Error::of("ERR Command not allowed inside a transaction"));
-    } else if spec.has(Flag::AfterSwitch) && !session.service.node.membership().version().is_switched() {
-        let reason = "not all nodes are upgraded yet, or one has --hold-version";
-        return Err(format!("ERR unsupported command '{name}': {reason}").into());
     }
     match name {
         "quit" | "reset" => return Ok(Some(command)),
@@ -66,7 +63,7 @@ pub(super) fn dispatch(
             }
             if pipeline.is_in_multi() {
                 command.check(&session.terms, session.service.shard_count())?;
-                pipeline.queue(command, session)?;
+                pipeline.queue(command)?;
             } else if is_own
                 || command.may_block()
                 || matches!(name, "ping" | "echo") && pipeline.units.is_empty()

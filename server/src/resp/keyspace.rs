@@ -59,8 +59,7 @@ impl Keyspace {
         let is_needed = move |keyspace: &Keyspace| {
             keyspace.last().times.is_none_or(|(began, until)| if is_named { began } else { until } < asked)
         };
-        // Before the switch there are no stored counts, and a home may lack the command.
-        if !service.node.membership().version().is_switched() || !is_needed(self) {
+        if !is_needed(self) {
             return;
         }
         let (keyspace, service) = (self.clone(), service.clone());

@@ -7,7 +7,7 @@ use meridian_core::codec::Encode as _;
 use meridian_core::name::Key;
 use meridian_core::plain_key::KeyMark;
 use meridian_redis::codec::{self, REQUEST_BYTES_MAX};
-use meridian_redis::command::Command;
+use meridian_redis::command::{Command, database};
 use meridian_redis::error::Error;
 use meridian_redis::job::{Unit, Watched};
 use meridian_redis::reply::Reply;
@@ -181,7 +181,7 @@ impl Pipeline {
     }
 
     /// Adds a command to the MULTI.
-    pub(super) fn queue(&mut self, command: Command, session: &Session<'_>) -> Result<(), Error> {
+    pub(super) fn queue(&mut self, command: Command) -> Result<(), Error> {
         let size = codec::size(command.words());
         if self.held() + size > REQUEST_BYTES_MAX {
             return Err(Error::of("ERR MULTI too large: the limit is 16 MiB"));
@@ -190,7 +190,7 @@ impl Pipeline {
             multi.scripts.note(command.words())?;
         }
         if let Some(multi) = self.multi.as_mut().filter(|_| command.spec().name == "select") {
-            multi.database = session.selected(&command.words()[1]).unwrap_or(multi.database);
+            multi.database = database(&command.words()[1]).unwrap_or(multi.database);
         }
         if let Some(multi) = self.multi.as_mut().filter(|multi| !multi.has_failed) {
             multi.size += size;

@@ -156,7 +156,7 @@ impl<'a> Session<'a> {
             "auth" => self.authenticate(&words[words.len() - 1]).map(|()| Reply::OK),
             "hello" => self.hello(&words[1..]),
             "select" => {
-                self.database = self.selected(&words[1])?;
+                self.database = database(&words[1])?;
                 Ok(Reply::OK)
             }
             "client" => self.entry.answer(caller, words),
@@ -181,19 +181,6 @@ impl<'a> Session<'a> {
             }
             other => unreachable!("{other} is answered elsewhere"),
         }
-    }
-
-    /// Parses the argument of SELECT.
-    pub(super) fn selected(&self, word: &[u8]) -> Result<u8, Error> {
-        let number = database(word)?;
-        if number >= self.service.databases() {
-            // A node that is still joining has yet to hear of the switch.
-            self.server.check_open()?;
-            return Err(Error::of(
-                "ERR DB index is out of range: not all nodes are upgraded yet, or one has --hold-version",
-            ));
-        }
-        Ok(number)
     }
 
     fn authenticate(&mut self, token: &[u8]) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! The start on a data directory of format 4 or 8. Core decides how its rows are migrated.
+//! The start on a data directory of format 4, 8 or 9. Core decides how its rows are migrated.
 
 use crate::disk::data_dir::{DataDir, DataDirError};
 use crate::disk::rocks::Rocks;
@@ -6,7 +6,7 @@ use crate::peers::Member;
 use meridian_core::coordinator::Site;
 use meridian_core::id::OriginId;
 use meridian_core::migration::Migration;
-use meridian_core::node::Config;
+use meridian_core::node::{Config, Node};
 use meridian_core::version::{FORMAT, FORMAT_PREVIOUS};
 use std::time::{Duration, Instant};
 
@@ -20,12 +20,26 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) fn check_hold(holds_version: bool, data_dir: &DataDir) -> anyhow::Result<()> {
     anyhow::ensure!(
         !holds_version || data_dir.format()? >= FORMAT_PREVIOUS,
-        "cannot hold the version: {} has data format 8 or earlier, to which there is no way back. Nothing was \
-         changed. Finish the switch to format 9 with the release 49ff53d first; or stop all nodes, back up their \
+        "cannot hold the version: {} has data format 9 or earlier, to which there is no way back. Nothing was \
+         changed. Finish the switch to format 10 with the release 0.2.0 first; or stop all nodes, back up their \
          directories, and start them without --hold-version",
         data_dir.path().display()
     );
     Ok(())
+}
+
+/// Marks the directory with the format that the opened node writes. Must be called before its first
+/// write.
+///
+/// # Errors
+/// The disk failed.
+pub(super) fn raise_format(data_dir: &DataDir, node: &Node) -> Result<(), DataDirError> {
+    let found = data_dir.format()?;
+    let format = node.versions().own().format_written();
+    if found < FORMAT_PREVIOUS {
+        tracing::warn!("raising the data format from {found} to {format}: releases before 0.2.0 refuse it");
+    }
+    data_dir.raise_format(format)
 }
 
 /// Recognises a directory of format 4 by its member list, because its database may be unreadable.

@@ -9,7 +9,7 @@ use crate::auth::Caller;
 use meridian_api::error::Code;
 use meridian_core::databases;
 use meridian_core::listing::Query;
-use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL};
+use meridian_core::name::{Bucket, DATABASES};
 use meridian_core::node::Level;
 use meridian_core::replica::write::WriteRequest;
 use std::time::{Duration, Instant};
@@ -23,11 +23,6 @@ const TURN_TIME_PER_MEMBER: Duration = Duration::from_millis(50);
 const MARK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Service {
-    /// Returns the number of databases. The queue databases exist after the version switch.
-    pub(crate) fn databases(&self) -> u8 {
-        if self.node.membership().version().is_switched() { DATABASES_ALL } else { DATABASES }
-    }
-
     /// Waits until the cluster has the mark, or it is this node's turn to check the buckets.
     /// `attempt_time` is the duration of its last check.
     ///

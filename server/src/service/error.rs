@@ -114,7 +114,6 @@ impl From<Refusal> for ServiceError {
             Refusal::TooManyOperations | Refusal::TooManyCounters => Code::TooManyOperations,
             Refusal::TooManySiblings => Code::ContextTooOld,
             Refusal::CounterOverflow | Refusal::ScoreUndefined | Refusal::FractionInMap => Code::NotAnInteger,
-            Refusal::NotSwitched => Code::NotAvailable,
             Refusal::PageRequired { .. } => Code::PageRequired,
             Refusal::ContextRequired => Code::ContextRequired,
             Refusal::KeyMissing => Code::KeyNotFound,

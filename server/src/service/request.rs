@@ -95,11 +95,6 @@ pub(crate) trait ServiceCall {
     fn is_repeatable(&self) -> bool {
         Self::IS_READ
     }
-
-    /// True if the previous release cannot decode the call.
-    fn needs_switch(&self) -> bool {
-        false
-    }
 }
 
 /// A read of one key.
@@ -126,10 +121,6 @@ impl ServiceCall for ReadCall {
 
     fn needs(&self) -> Needs<'_> {
         Needs::Key { bucket: &self.bucket, key: &self.key, can_be_kept: false }
-    }
-
-    fn needs_switch(&self) -> bool {
-        self.request.needs_switch() || self.bucket.is_queue()
     }
 }
 
@@ -175,10 +166,6 @@ impl ServiceCall for WriteCall {
         check_key(caller, &self.bucket, &self.key, false)
     }
 
-    fn needs_switch(&self) -> bool {
-        self.request.needs_switch() || self.bucket.is_queue()
-    }
-
     fn needs(&self) -> Needs<'_> {
         Needs::Key {
             bucket: &self.bucket,
@@ -207,14 +194,6 @@ impl ServiceCall for BatchCall {
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
         self.operations.iter().try_for_each(|Request { bucket, key, operation }| {
             check_key(caller, bucket, key, matches!(operation, Operation::Read(_)))
-        })
-    }
-
-    fn needs_switch(&self) -> bool {
-        self.operations.iter().any(|request| match &request.operation {
-            _ if request.bucket.is_queue() => true,
-            Operation::Read(request) => request.needs_switch(),
-            Operation::Write(request) => request.needs_switch(),
         })
     }
 
@@ -255,10 +234,6 @@ impl ServiceCall for ListCall {
 
     fn needs(&self) -> Needs<'_> {
         if self.bucket.is_system() { Needs::System } else { Needs::Range(self.bucket.placement()) }
-    }
-
-    fn needs_switch(&self) -> bool {
-        self.bucket.is_queue()
     }
 }
 
@@ -349,10 +324,6 @@ impl ServiceCall for WatchCall {
 
     fn check(&self, caller: &Caller) -> Result<(), ServiceError> {
         Ok(caller.may(Right::Read(&self.selection.bucket, &self.selection.prefix))?)
-    }
-
-    fn needs_switch(&self) -> bool {
-        self.selection.bucket.is_queue()
     }
 
     fn needs(&self) -> Needs<'_> {

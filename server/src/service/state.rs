@@ -20,7 +20,6 @@ use meridian_api::error::Code;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::placement_name::PlacementName;
-use meridian_core::types::Refusal;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -257,9 +256,6 @@ impl Service {
         }
         // A node that is still joining has yet to hear of it.
         self.check_ready()?;
-        if !membership.version().is_switched() {
-            return Err(Refusal::NotSwitched.into());
-        }
         let detail = format!(
             "this node knows no placement `{name}`: check `meridian cluster placements`, or create it with `meridian \
              cluster commit --placement {name} --copies REGION=N`"

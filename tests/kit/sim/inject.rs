@@ -7,6 +7,7 @@ use super::{Event, Simulation};
 use meridian_core::id::OriginId;
 use meridian_core::node::Input;
 use meridian_core::storage::MemStorage;
+use meridian_core::version::FORMAT;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
@@ -167,7 +168,7 @@ impl Simulation {
     /// Checks that all nodes have switched, and name idempotency keys alike.
     pub(super) fn check_versions(&self) -> Result<(), String> {
         let versions: Vec<_> = self.machines.iter().map(|machine| machine.node.versions().own()).collect();
-        let agree = versions.iter().all(|version| version.is_switched() && *version == versions[0]);
+        let agree = versions.iter().all(|version| version.has_format(FORMAT) && *version == versions[0]);
         agree.then_some(()).ok_or_else(|| format!("versions: the nodes have {versions:?}"))
     }
 

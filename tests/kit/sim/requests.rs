@@ -147,7 +147,6 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::TypeConflict { .. } => "type_conflict",
         Refusal::WrongType { .. } | Refusal::TypeMisfit { .. } => "wrong_type",
         Refusal::CounterOverflow | Refusal::ScoreUndefined => "not_an_integer",
-        Refusal::NotSwitched => "not_available",
         Refusal::ValueTooLarge => "value_too_large",
         Refusal::BatchTooLarge | Refusal::UnitTooLarge => "request_too_large",
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",

@@ -18,7 +18,7 @@ pub struct CoordinatorConfig {
     pub started_ms: u64,
     /// The location of this node.
     pub site: Site,
-    /// True if this gateway is a witness. It is an ordinary one until the version switch.
+    /// True if this gateway is a witness.
     pub is_witness: bool,
     /// Interval between messages of a leader, and between repeated proposals, in milliseconds.
     pub heartbeat_ms: u64,

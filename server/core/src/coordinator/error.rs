@@ -89,11 +89,6 @@ pub enum ClusterError {
          there and plan with `--copies REGION=3,…`, or use `meridian cluster queues` with `--level quorum`"
     )]
     FewInRegion,
-    /// The command needs the version switch.
-    #[error(
-        "this needs data format 10: `meridian cluster status` names the nodes for which the switch waits"
-    )]
-    NotSwitched,
     /// A gateway is a voter, and cannot keep a copy of the store.
     #[error("a gateway is still a voter: repeat the command when a data node has taken its place")]
     GatewayVotes,

@@ -76,7 +76,7 @@ impl Coordinator {
     /// Gives up the office at once, and asks another voter to stand, which it does if it has
     /// everything.
     pub(super) fn resign_for(&mut self, now_ms: u64, successor: Option<NodeId>) {
-        self.heir = successor.filter(|_| self.is_switched && !self.planted.has(Bug::HandoverUnannounced));
+        self.heir = successor.filter(|_| !self.planted.has(Bug::HandoverUnannounced));
         if let Some(node) = self.heir {
             let (voter, stamp) = (self.durable.accepted.members[&node].voter_id, self.stamp());
             self.reply(node, voter, BallotContent::TakeOver { stamp });

@@ -169,7 +169,7 @@ impl Coordinator {
 
     pub(super) fn own_entry(&self) -> ClusterMember {
         let (voter_id, site) = (self.durable.voter_id, self.config.site.clone());
-        let is_witness = self.config.is_witness && self.is_switched;
+        let is_witness = self.config.is_witness;
         ClusterMember { voter_id, is_voter: false, joined: 0, site, role: self.role, is_witness }
     }
 
@@ -252,7 +252,6 @@ impl Coordinator {
         let map = &self.durable.map;
         let is_away = |node: &NodeId| *node != self.config.node && !self.peers.contains_key(node);
         match command {
-            _ if command.needs_switch() && !self.is_switched => Some(ClusterError::NotSwitched),
             ClusterCommand::EnableStrong if map.store.is_none() => {
                 map.members.keys().any(is_away).then_some(ClusterError::MemberAway)
             }

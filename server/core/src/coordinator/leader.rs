@@ -204,7 +204,7 @@ impl Coordinator {
     /// Lets a leader that is to lose its vote hand over first. Returns false if it cannot, or has
     /// tried in vain.
     fn makes_way(&mut self, now_ms: u64) -> bool {
-        let has_successor = self.is_switched && self.successor(now_ms).is_some();
+        let has_successor = self.successor(now_ms).is_some();
         let Office::Leader(leadership) = &mut self.office else { return false };
         let makes_way = has_successor && now_ms >= leadership.serves_until_ms;
         leadership.retires |= makes_way;
@@ -275,9 +275,7 @@ impl Coordinator {
             .filter(|proposer| *proposer != own)
             .for_each(|proposer| self.tell(proposer));
         let Some(mut next) = next.filter(|_| !(loses_vote && self.makes_way(now_ms))) else { return false };
-        if self.is_switched {
-            next.note_departures(&self.durable.accepted, self.time.0);
-        }
+        next.note_departures(&self.durable.accepted, self.time.0);
         self.durable.accepted = next;
         self.effects.is_changed = true;
         self.propose_accepted(now_ms, false);

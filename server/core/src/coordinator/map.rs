@@ -66,9 +66,9 @@ pub struct ClusterMap {
     /// The removed nodes, each with the epoch of its removal. They do not join by themselves.
     pub removed: BTreeMap<NodeId, u64>,
     /// The time at which a data node was last removed, in milliseconds since 1970; 0 if none was
-    /// since the version switch.
+    /// since format 10.
     pub removed_ms: u64,
-    /// The data nodes that were removed since the version switch, and have not joined again. Unlike
+    /// The data nodes that were removed since format 10, and have not joined again. Unlike
     /// `removed`, it still has those that an operator has allowed back.
     pub departed: BTreeSet<NodeId>,
     /// The epoch since which the same data nodes are members.
@@ -128,7 +128,7 @@ pub enum ClusterCommand {
     },
     /// Stops moving shards. What has moved completely stays.
     Cancel,
-    /// Creates a named placement, or moves its shards. Only proposed after the version switch.
+    /// Creates a named placement, or moves its shards.
     PlaceNamed {
         /// The name.
         name: PlacementName,
@@ -137,13 +137,13 @@ pub enum ClusterCommand {
         /// The epoch of the map for which the plan was made.
         if_epoch: u64,
     },
-    /// Stops moving the shards of a named placement. Only proposed after the version switch.
+    /// Stops moving the shards of a named placement.
     CancelNamed(PlacementName),
     /// Creates the strong store. There is no way back.
     EnableStrong,
-    /// Sets the order of leaders. Only proposed after the version switch.
+    /// Sets the order of leaders.
     Leaders(Vec<LeaderEntry>),
-    /// Sets the region of the queue databases. Only proposed after the version switch.
+    /// Sets the region of the queue databases.
     Queues {
         /// The region; `None` for any.
         wanted: Option<QueueRegion>,
@@ -171,12 +171,6 @@ pub enum ClusterCommand {
 }
 
 impl ClusterCommand {
-    /// True if the previous release cannot decode the command.
-    pub(super) fn needs_switch(&self) -> bool {
-        use ClusterCommand::{CancelNamed, Leaders, PlaceNamed, Queues};
-        matches!(self, Leaders(_) | Queues { .. } | PlaceNamed { .. } | CancelNamed(_))
-    }
-
     /// Returns the node that the command is about.
     pub fn node(&self) -> Option<NodeId> {
         match self {

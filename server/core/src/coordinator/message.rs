@@ -79,10 +79,10 @@ pub enum BallotContent {
         /// The number of the proposal in `Lead`; 0 without one, or if its term has ended.
         number: u64,
         /// The mean time of a strong write if the sender led, in milliseconds; `None` if it should
-        /// not lead, and before the version switch.
+        /// not lead.
         cost_ms: Option<u64>,
     },
-    /// Asks the receiver to stand for election at once. Only sent after the version switch.
+    /// Asks the receiver to stand for election at once.
     TakeOver {
         /// The last proposal of the sender, which has led until now.
         stamp: MapStamp,

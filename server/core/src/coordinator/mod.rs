@@ -89,8 +89,6 @@ pub(crate) struct Coordinator {
     committed: Option<Arc<Round>>,
     /// True once this run has come to a cluster that lists the node with another disk.
     has_lost_disk: bool,
-    /// True after the version switch: no peer runs the previous release.
-    is_switched: bool,
     /// The cluster's time at the last tick.
     time: ClusterTime,
     office: Office,
@@ -240,7 +238,6 @@ impl Coordinator {
             copies: CopyFacts::default(),
             committed: None,
             has_lost_disk: false,
-            is_switched: false,
             time: ClusterTime(0),
             office: Office::Follower,
             is_leaving: false,
@@ -270,15 +267,6 @@ impl Coordinator {
     /// True once this run has come to a cluster that lists the node with another disk.
     pub(crate) fn has_lost_disk(&self) -> bool {
         self.has_lost_disk
-    }
-
-    /// True after the version switch.
-    pub(crate) fn is_switched(&self) -> bool {
-        self.is_switched
-    }
-
-    pub(crate) fn set_switched(&mut self, is_switched: bool) {
-        self.is_switched = is_switched;
     }
 
     pub(crate) fn set_time(&mut self, time: ClusterTime) {

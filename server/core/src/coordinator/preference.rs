@@ -47,7 +47,7 @@ impl Coordinator {
         let mut all_ms: Vec<u64> = map.voters().map(distance_ms).collect();
         all_ms.sort_unstable();
         let cost_ms = all_ms[all_ms.len() / 2] + all_ms.iter().sum::<u64>() / all_ms.len() as u64;
-        (self.is_switched && has_majority && is_able).then_some(cost_ms)
+        (has_majority && is_able).then_some(cost_ms)
     }
 
     /// Returns the voter that should lead in place of this node, if there is one.
@@ -88,7 +88,7 @@ impl Coordinator {
             Some(answer) if now_ms > answer.at_ms + self.election_ms() => Some(Obstacle::Away),
             _ if self.copies.unfit.contains(&node) => Some(Obstacle::Disk),
             Some(answer) if answer.epoch == 0 => Some(Obstacle::Behind),
-            Some(answer) if self.is_switched && answer.cost_ms.is_none() => Some(Obstacle::Unable),
+            Some(answer) if answer.cost_ms.is_none() => Some(Obstacle::Unable),
             _ if map.store.is_some() && !self.copies.current.contains(&node) => Some(Obstacle::Behind),
             None => Some(Obstacle::NoVote),
             Some(_) => (settles_in_ms > 0).then_some(Obstacle::Unsteady(settles_in_ms)),

@@ -52,7 +52,7 @@ pub use clients::level::Level;
 pub use clients::operation::{Operation, Reply, Request};
 use clients::receipts::KeyWindow;
 use clients::requests::DefaultTtls;
-pub use clients::transaction::{ClusterTraits, Transaction};
+pub use clients::transaction::Transaction;
 use clients::unit::OpenUnit;
 use clients::waits::Waits;
 use cluster::cluster_time::ClusterClock;
@@ -112,7 +112,7 @@ pub struct Node {
     settling: Settling,
     demands: Demands,
     workers: BusyWorkers,
-    /// The writes that a transaction has not kept yet, after the version switch.
+    /// The writes that a transaction has not kept yet.
     unit: Option<OpenUnit>,
     /// The time of the last step, in milliseconds.
     stepped_ms: u64,
@@ -343,10 +343,8 @@ impl Node {
     /// Does everything that is due.
     fn tick(&mut self, step: Step<'_>) -> Result<(), StorageError> {
         let now = step.now;
-        let is_switched = self.versions.own().is_switched();
         let time = self.cluster_time(now);
         self.decide_with(step, |coordinator| {
-            coordinator.set_switched(is_switched);
             coordinator.set_time(time);
             coordinator.tick(now.mono_ms);
         })?;
@@ -385,11 +383,9 @@ impl Node {
         self.end_polls();
         self.end_turn_of_waits();
         self.end_channels();
-        self.settling.write(&mut self.turn.batch, self.applied > 0 && self.versions.own().is_switched());
+        self.settling.write(&mut self.turn.batch, self.applied > 0);
         if self.applied != self.applied_written {
-            if self.versions.own().is_switched() {
-                self.membership.write_strangers(&mut self.turn.batch);
-            }
+            self.membership.write_strangers(&mut self.turn.batch);
             rows::put_applied(&mut self.turn.batch, self.applied);
             self.turn.batch.keep();
             self.applied_written = self.applied;

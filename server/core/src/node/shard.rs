@@ -297,7 +297,7 @@ pub(crate) enum Job {
     DropStaged,
     /// Count rows into the Merkle tree, or compare them with it.
     CountRows,
-    /// Count the members, fields and keys that were there before the version switch.
+    /// Count the members, fields and keys that were there before format 10.
     FirstCount,
     /// Remove rows that a range tombstone or a wipe hides.
     Purge,

@@ -1,5 +1,5 @@
-//! The first count of a replica's rows, after the version switch. From then on each change keeps
-//! the [counts](crate::counts) right.
+//! The first count of a replica's rows, which formats before 10 have not counted. From then on each
+//! change keeps the [counts](crate::counts) right.
 
 use super::edit::Edit;
 use super::{Draft, Replica};

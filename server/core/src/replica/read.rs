@@ -88,12 +88,6 @@ impl ReadRequest {
     pub fn whole(named: Option<Type>) -> Self {
         ReadRequest { named, ..ReadRequest::default() }
     }
-
-    /// True if the previous release does not know the request.
-    pub fn needs_switch(&self) -> bool {
-        self.named.is_some_and(Type::is_flat)
-            || !matches!(self.part, Part::Whole | Part::Member(_) | Part::Page { .. })
-    }
 }
 
 /// The result of a read.

@@ -237,8 +237,8 @@ impl Replica {
         self.author = author;
     }
 
-    /// Deletes at most `rows_max` rows, and retains the deltas of the log that can be read. After
-    /// the switch it keeps the slots too. Returns the number of deltas that cannot be read.
+    /// Deletes at most `rows_max` rows, and retains the slots and the deltas of the log that can be
+    /// read. Returns the number of deltas that cannot be read.
     ///
     /// # Errors
     /// Returns [`StorageError::Io`], and [`StorageError::Corrupt`] if the database cannot continue
@@ -247,14 +247,13 @@ impl Replica {
         &mut self,
         draft: &mut Draft<'_>,
         rows_max: usize,
-        is_switched: bool,
     ) -> Result<usize, StorageError> {
         for what in [Remove::Heads, Remove::Cells, Remove::Counts] {
             let (space, found) = rows::rows_first(&draft.rows(), self.shard, what, rows_max)?;
             if !found.is_empty() {
                 draft.atomically(|draft| {
                     for row in found {
-                        if is_switched && what == Remove::Cells {
+                        if what == Remove::Cells {
                             rows::keep_former_slot(draft.disk, draft.batch, &row)?;
                         }
                         draft.batch.delete(space, row);
@@ -277,9 +276,7 @@ impl Replica {
         draft.batch.keep();
         if all {
             self.finish_emptying(draft.batch);
-            if is_switched {
-                self.count_if_empty(draft.batch);
-            }
+            self.count_if_empty(draft.batch);
         }
         Ok(unread)
     }

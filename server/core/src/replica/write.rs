@@ -68,11 +68,6 @@ impl WriteRequest {
             keyed: None,
         }
     }
-
-    /// True if the request is refused until the version switch.
-    pub fn needs_switch(&self) -> bool {
-        self.named.is_some_and(Type::is_flat) || self.write.needs_switch()
-    }
 }
 
 /// The author of a write: the origin and the clock of this node.
@@ -83,8 +78,6 @@ pub struct Author<'a> {
     pub clock: &'a mut Clock,
     /// The wall time in milliseconds since 1970.
     pub wall_ms: u64,
-    /// True after the version switch.
-    pub is_switched: bool,
 }
 
 /// The result of preparing a write.
@@ -132,7 +125,7 @@ pub fn prepare(
     if context.as_mut().is_some_and(|context| !replica.look_up_context(context)) {
         return Err(Refusal::ContextAhead.into());
     }
-    check(request, author.is_switched)?;
+    check(request)?;
     let is_purging = replica.counted_tombstones() >= RANGE_TOMBSTONES_MAX;
     let ReplicaConfig { planted, removal_rows_max: rows_max, .. } = replica.config;
     let (shown, head) = ShownKey::open(view)?;
@@ -152,7 +145,7 @@ pub fn prepare(
     }
     let life = key.life(request, key.allowed_ttl(request, key_type, default_ttl)?)?;
     let (generation, hlc) = (life.generation, author.clock.stamp(author.wall_ms));
-    let stamp = Stamp { dot: replica.next_dot(), hlc, generation, is_switched: author.is_switched };
+    let stamp = Stamp { dot: replica.next_dot(), hlc, generation };
     let mut slots = key.slots(key_type, write)?;
     let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
     let written = if let (Write::Put { .. }, Some(is)) = (&request.write, key_type) {
@@ -200,12 +193,11 @@ pub fn prepare(
 }
 
 /// Refuses a write that no key takes.
-fn check(request: &WriteRequest, is_switched: bool) -> Result<(), Refusal> {
+fn check(request: &WriteRequest) -> Result<(), Refusal> {
     let write = &request.write;
     match request.named {
         _ if write.size() > OPERATIONS_MAX => Err(Refusal::TooManyOperations),
         Some(named) if !write.fits(named) => Err(Refusal::TypeMisfit { named }),
-        _ if !is_switched && request.needs_switch() => Err(Refusal::NotSwitched),
         _ if request.keyed.is_some() && write.pops() => Err(Refusal::PopKeyed),
         _ => Ok(()),
     }

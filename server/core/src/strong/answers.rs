@@ -62,18 +62,17 @@ fn repeat(draft: &RoundDraft<'_>, call: &StrongCall, stored: StoredAnswer) -> Re
     Ok(answer)
 }
 
-/// Stores the first answer to a request. The previous release knows only whole answers.
+/// Stores the first answer to a request.
 pub(super) fn store(
     draft: &mut RoundDraft<'_>,
     key: IdempotencyKey,
     call: &StrongCall,
     mut answer: StrongAnswer,
-    is_switched: bool,
 ) {
     assert_eq!(answer.revision, Some(draft.next_revision()), "an answer is stored in its own revision");
     let row = rows::answer_row(key);
     let large = taken_item(call, &mut answer).map(|(_, taken)| &mut taken.value.bytes);
-    let large = large.filter(|value| is_switched && value.len() >= LARGE_VALUE_BYTES);
+    let large = large.filter(|value| value.len() >= LARGE_VALUE_BYTES);
     let value_hash = large.map_or(0, |value| value_hash(&core::mem::take(value)));
     let value = StoredAnswer { hash: hash(call), answer, value_hash }.to_bytes();
     draft.totals.answers_bytes += (row.len() + value.len()) as u64;

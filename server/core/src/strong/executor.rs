@@ -130,8 +130,7 @@ impl Executor {
         let Some((id, left_ms)) = due.flatten() else { return Ok(false) };
         if left_ms == 0 {
             self.run(draft, rules, &StrongCall::of(StrongRequest::Revoke(id)), false)?;
-        } else if let Some(lease) = draft.get::<LeaseRow>(&rows::lease_row(id))?.filter(|_| rules.is_switched)
-        {
+        } else if let Some(lease) = draft.get::<LeaseRow>(&rows::lease_row(id))? {
             draft.write(rows::lease_row(id), Some(LeaseRow { left_ms, ..lease }.to_bytes()));
             draft.end_request();
         }
@@ -219,7 +218,7 @@ impl Executor {
         let mut answer = answer(draft.next_revision(), result);
         // An error that a limit causes changes nothing, so it is not stored.
         if let Some(key) = key.filter(|_| is_refused || answer.result.is_ok()) {
-            answers::store(draft, key, call, answer.clone(), rules.is_switched);
+            answers::store(draft, key, call, answer.clone());
         }
         self.waiters.wake(draft.end_request());
         if let (StrongRequest::Raise(revision), Ok(_)) = (&call.request, &answer.result)

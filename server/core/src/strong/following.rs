@@ -87,7 +87,7 @@ impl Strong {
         self.told = Some((status, step.now_ms));
         let peers: Vec<NodeId> = self.peers.keys().copied().collect();
         for peer in peers {
-            if let Some(term) = status.leads.filter(|_| step.coordinator.is_switched()) {
+            if let Some(term) = status.leads {
                 self.send(peer, StrongContent::Heartbeat { run: self.run, term });
             }
             self.send(peer, StrongContent::Status(status));
@@ -102,7 +102,7 @@ impl Strong {
             newest: self.newest(step.coordinator),
             is_current: self.has().and(self.current_ms).is_some_and(|at_ms| step.now_ms < at_ms + CURRENT_MS),
             room: self.room,
-            slow_sync_ms: if step.coordinator.is_switched() { self.slow_sync_ms } else { 0 },
+            slow_sync_ms: self.slow_sync_ms,
         }
     }
 
@@ -177,11 +177,10 @@ impl Strong {
         self.room != Room::Enough && self.majority_room(coordinator) == Room::Enough
     }
 
-    /// True if this node's disk is slow, and a majority of the voters could do without it. Before
-    /// the version switch nobody tells.
+    /// True if this node's disk is slow, and a majority of the voters could do without it.
     pub(super) fn is_outpaced(&self, coordinator: &Coordinator) -> bool {
         let is_faster = |node| self.voting_status(coordinator, node).is_some_and(|status| status.is_fit());
-        self.slow_sync_ms > 0 && coordinator.is_switched() && coordinator.map().can_decide(is_faster)
+        self.slow_sync_ms > 0 && coordinator.map().can_decide(is_faster)
     }
 
     pub(super) fn takes_rounds(&self, coordinator: &Coordinator) -> bool {

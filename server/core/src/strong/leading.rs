@@ -42,7 +42,6 @@ impl Strong {
             limits: self.limits,
             room: self.room_for_writes(step.coordinator),
             key_times_ms,
-            is_switched: step.coordinator.is_switched(),
             planted: self.planted,
         };
         let header = self.copy.counting(self.lineage).expect("a leader has a copy");
@@ -77,7 +76,7 @@ impl Strong {
         assert!(self.has() >= Some(round.to()), "a leader has every round that it commits");
         let map = step.coordinator.map();
         let peers: Vec<NodeId> = self.peers.keys().copied().filter(|peer| keeps_copy(map, *peer)).collect();
-        let term = step.coordinator.leads().filter(|_| step.coordinator.is_switched());
+        let term = step.coordinator.leads();
         for peer in peers {
             let content = match term.filter(|_| step.coordinator.has_proposed_to(peer, &round)) {
                 Some(term) => StrongContent::Committed { term, revision: round.to() },

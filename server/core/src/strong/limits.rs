@@ -34,8 +34,6 @@ pub(super) struct RoundRules {
     pub(super) room: Room,
     /// The times that a new idempotency key may have, in milliseconds since 1970.
     pub(super) key_times_ms: RangeInclusive<u64>,
-    /// True after the version switch.
-    pub(super) is_switched: bool,
     pub(super) planted: Planted,
 }
 

@@ -70,7 +70,7 @@ pub(super) struct LeaseRow {
     /// Size of the changes that end the lease, in bytes.
     pub(super) bytes: u64,
     /// The time that the lease had left at its last checkpoint, in milliseconds; 0 if it was
-    /// renewed since, and before the version switch.
+    /// renewed since, and in a row of format 9.
     pub(super) left_ms: u64,
 }
 

@@ -24,23 +24,21 @@ pub struct StrongMessage {
 pub enum StrongContent {
     /// The state of the sender. It follows the rounds that were sent before it.
     Status(CopyStatus),
-    /// Says that the sender leads. It overtakes the rounds. Only sent after the version switch.
+    /// Says that the sender leads. It overtakes the rounds.
     Heartbeat {
         /// The run of the sender.
         run: OriginId,
         /// Its term.
         term: u64,
     },
-    /// Says that a round which the receiver has accepted is committed. Only sent after the version
-    /// switch.
+    /// Says that a round which the receiver has accepted is committed.
     Committed {
         /// The term in which the sender has proposed the round.
         term: u64,
         /// The last revision of the round.
         revision: Revision,
     },
-    /// The order of the waiters at a leader that hands over to the receiver. Only sent after the
-    /// version switch.
+    /// The order of the waiters at a leader that hands over to the receiver.
     Places {
         /// The term of the sender.
         term: u64,
@@ -84,8 +82,7 @@ pub struct CopyStatus {
     pub is_current: bool,
     /// The free space of the disk.
     pub room: Room,
-    /// The time that syncs of the disk take, in milliseconds; 0 unless they stay slow, and before
-    /// the version switch.
+    /// The time that syncs of the disk take, in milliseconds; 0 unless they stay slow.
     pub slow_sync_ms: u64,
 }
 

@@ -34,13 +34,11 @@ fn flags(head: &Cell<Sibling>) -> impl Iterator<Item = (Dot, bool)> + '_ {
     })
 }
 
-/// Turns the operations of one write into an effect, and returns the new state. Before the version
-/// switch a disable replaces what it has seen with a write of its own.
+/// Turns the operations of one write into an effect, and returns the new state.
 pub(crate) fn update(
     head: &Cell<Sibling>,
     context: Option<&Context>,
     ops: &[FlagOp],
-    is_switched: bool,
 ) -> (Option<Effect>, bool) {
     let put = |kills: Vec<Dot>, enabled| Some(Effect::Head { kills, put: Some(Head::Flag(enabled).into()) });
     if ops.last() == Some(&FlagOp::Enable) {
@@ -52,7 +50,7 @@ pub(crate) fn update(
     let dots: Vec<Dot> = seen.iter().filter(|(_, enabled)| *enabled).map(|(dot, _)| *dot).collect();
     let enables = ops.contains(&FlagOp::Enable);
     let creates = value(head).is_none() && enables;
-    if is_switched && !enables && !dots.is_empty() {
+    if !enables && !dots.is_empty() {
         (Some(Effect::Disable { dots }), stays_on)
     } else if creates || !dots.is_empty() {
         (put(seen.into_iter().map(|(dot, _)| dot).collect(), false), stays_on)

@@ -235,8 +235,6 @@ pub(crate) struct Stamp {
     pub(crate) hlc: Hlc,
     /// The generation of the write.
     pub(crate) generation: Generation,
-    /// True if the delta may have the effects of the newest format.
-    pub(crate) is_switched: bool,
 }
 
 /// Turns a write to a key or field of a type that supports it into effects. Writes to the fields of
@@ -274,7 +272,7 @@ pub(crate) fn update(
             (effects, Written::Set(change))
         }
         Write::Flag(ops) => {
-            let (effect, enabled) = flag::update(head, *context, ops, stamp.is_switched);
+            let (effect, enabled) = flag::update(head, *context, ops);
             (effect.into_iter().collect(), Written::Flag(enabled))
         }
         Write::Observe(numbers) => {

@@ -105,16 +105,6 @@ impl Write {
         Ok([JsonOp { path: document::steps(path).ok_or(Refusal::NoPlace)?, action }].into())
     }
 
-    /// True if the write is refused until the version switch.
-    pub(crate) fn needs_switch(&self) -> bool {
-        match self {
-            Write::Map(ops) => {
-                ops.iter().any(|op| op.named.is_some_and(Type::is_flat) || op.write.needs_switch())
-            }
-            write => write.is_flat() || write.has_fraction(),
-        }
-    }
-
     /// True if the write has a [`CounterOp::Fraction`].
     pub fn has_fraction(&self) -> bool {
         match self {

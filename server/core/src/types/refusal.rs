@@ -88,11 +88,6 @@ pub enum Refusal {
     /// The `Idempotency-Key` was used for another request.
     #[error("the Idempotency-Key was used for another request: send a new key")]
     KeyReused,
-    /// The write needs bytes that the previous release cannot read.
-    #[error(
-        "this type or operation needs the version switch: not all nodes are upgraded yet, or one has --hold-version"
-    )]
-    NotSwitched,
     /// An increment would add opposite infinities.
     #[error("resulting score is not a number (NaN)")]
     ScoreUndefined,

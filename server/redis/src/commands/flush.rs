@@ -1,8 +1,7 @@
 //! FLUSHDB and FLUSHALL.
 //!
 //! A small database is deleted key by key, so that watchers hear of each. A larger one takes one
-//! delta in each shard, and so does one with a document or a bounded counter. Before the version
-//! switch there is no such delta: the command then deletes the keys in steps.
+//! delta in each shard, and so does one with a document or a bounded counter.
 
 use super::arguments::is;
 use super::scans::{shards, visit_keys};
@@ -10,86 +9,31 @@ use super::values;
 use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::id::ShardId;
 use meridian_core::name::DATABASES;
 use meridian_core::plain_key::PlainKey;
 use std::ops::ControlFlow;
 
-/// Number of keys that one step deletes key by key.
+/// Number of keys that a flush deletes key by key.
 const FLUSH_STEP_KEYS: usize = 200;
-/// Number of members and fields that these keys may have after the switch.
+/// Number of members and fields that these keys may have.
 const FLUSH_STEP_ITEMS: u64 = 2_000;
 
-/// The keys that FLUSHDB or FLUSHALL has not reached.
-#[derive(Clone)]
-pub(crate) struct Flush {
-    databases: std::ops::Range<u8>,
-    shard: ShardId,
-    from: Vec<u8>,
-}
-
-impl Flush {
-    /// Checks the command.
-    pub(crate) fn begin(call: &Call<'_>, words: &[Vec<u8>]) -> Result<Flush, Error> {
-        if !matches!(&words[1..], [] | [_])
-            || words[1..].iter().any(|word| !is(word, "sync") && !is(word, "async"))
-        {
-            return Err(Error::SYNTAX);
-        }
-        let databases =
-            if is(&words[0], "flushall") { 0..DATABASES } else { call.database..call.database + 1 };
-        databases.clone().try_for_each(|database| call.terms.check(database, b"", true))?;
-        Ok(Flush { databases, shard: ShardId(0), from: Vec::new() })
-    }
-
-    /// Deletes some keys. Returns true if none is left.
-    pub(crate) fn step(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
-        call.database = self.databases.start;
-        for name in self.list(call, FLUSH_STEP_KEYS)? {
-            values::delete(call, &name)?;
-        }
-        Ok(self.databases.is_empty())
-    }
-
-    /// Returns the next keys of the first database, and moves past them.
-    fn list(&mut self, call: &mut Call<'_>, limit: usize) -> Result<Vec<Name>, Error> {
-        let mut names = Vec::new();
-        for shard in shards(call, self.shard) {
-            let from = if shard == self.shard { &self.from[..] } else { b"" };
-            visit_keys(call, shard, b"", from, &mut |key, _, _| {
-                names.push(Name { key: key.clone(), shard });
-                Ok(names.len() < limit)
-            })?;
-            if let Some(last) = names.get(limit - 1) {
-                self.shard = shard;
-                self.from = values::after(last.key.as_bytes());
-                return Ok(names);
-            }
-        }
-        *self = Flush {
-            databases: self.databases.start + 1..self.databases.end,
-            shard: ShardId(0),
-            from: Vec::new(),
-        };
-        Ok(names)
-    }
-}
-
-/// Runs FLUSHDB and FLUSHALL at once. Before the switch it deletes no key if they are too many.
+/// Runs FLUSHDB and FLUSHALL.
 pub(crate) fn flush(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let Flush { databases, .. } = Flush::begin(call, words)?;
+    if !matches!(&words[1..], [] | [_])
+        || words[1..].iter().any(|word| !is(word, "sync") && !is(word, "async"))
+    {
+        return Err(Error::SYNTAX);
+    }
     let own = call.database;
+    let mut databases = if is(&words[0], "flushall") { 0..DATABASES } else { own..own + 1 };
+    databases.clone().try_for_each(|database| call.terms.check(database, b"", true))?;
     let mut room = (FLUSH_STEP_KEYS, FLUSH_STEP_ITEMS);
-    let outcome = databases.into_iter().try_for_each(|database| {
+    let outcome = databases.try_for_each(|database| {
         call.database = database;
-        let names = if call.writer().can_flush() {
-            few_keys(call, &mut room)?
-        } else {
-            Some(list(call, usize::MAX)?)
-        };
-        match names {
+        match few_keys(call, &mut room)? {
             Some(names) => names.iter().try_for_each(|name| values::delete(call, name)),
-            None => shards(call, ShardId(0)).try_for_each(|shard| call.flush(shard)),
+            None => shards(call).try_for_each(|shard| call.flush(shard)),
         }
     });
     call.database = own;
@@ -98,8 +42,17 @@ pub(crate) fn flush(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outco
 
 /// Returns the first keys of the database.
 fn list(call: &mut Call<'_>, limit: usize) -> Result<Vec<Name>, Error> {
-    Flush { databases: call.database..call.database + 1, shard: ShardId(0), from: Vec::new() }
-        .list(call, limit)
+    let mut names = Vec::new();
+    for shard in shards(call) {
+        visit_keys(call, shard, b"", b"", &mut |key, _, _| {
+            names.push(Name { key: key.clone(), shard });
+            Ok(names.len() < limit)
+        })?;
+        if names.len() >= limit {
+            break;
+        }
+    }
+    Ok(names)
 }
 
 /// Returns the keys of the database if they and their items fit into `room`, and takes them from
@@ -107,7 +60,7 @@ fn list(call: &mut Call<'_>, limit: usize) -> Result<Vec<Name>, Error> {
 fn few_keys(call: &mut Call<'_>, room: &mut (usize, u64)) -> Result<Option<Vec<Name>>, Error> {
     let bucket = call.bucket();
     let mut stored = 0;
-    for shard in shards(call, ShardId(0)) {
+    for shard in shards(call) {
         let (count, is_flushed) = call.read_shard(shard, |source, _| {
             let count = PlainKey::count(source, bucket, &mut || ControlFlow::Break(()))?;
             Ok((count, source.rows.range_tombstones.has_flush(bucket)))

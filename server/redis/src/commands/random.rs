@@ -8,7 +8,6 @@ use super::values::{self, after};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::id::ShardId;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -51,7 +50,7 @@ fn random_name(
 
 pub(crate) fn randomkey(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
     let prefix = scans::readable_prefix(call, b"*")?.unwrap_or_default();
-    let mut shards: Vec<_> = scans::shards(call, ShardId(0)).collect();
+    let mut shards: Vec<_> = scans::shards(call).collect();
     let seed = shards.first().map_or(Ok(0), |shard| call.fresh_seed(*shard))?;
     shards.sort_by_cached_key(|shard| below(usize::MAX, !seed, shard.0.into()));
     for shard in shards {

@@ -69,12 +69,12 @@ fn step_reply(cursor: Cursor, found: Vec<Reply>) -> Reply {
 /// A function that is told about keys while it returns true.
 type VisitKey<'a> = &'a mut dyn FnMut(&Key, Option<PlainType>, &mut Budget) -> Result<bool, Error>;
 
-/// Returns the shards from `first` on for which this node answers.
-pub(super) fn shards<'a>(call: &Call<'a>, first: ShardId) -> impl Iterator<Item = ShardId> + use<'a> {
+/// Returns the shards for which this node answers.
+pub(super) fn shards<'a>(call: &Call<'a>) -> impl Iterator<Item = ShardId> + use<'a> {
     let answered = call.shards;
     let (count, bucket) = (call.store.shards(), call.bucket());
     let queue = bucket.is_queue().then(|| count.shard_of_queue(bucket));
-    let all = (first.0..count.get()).map(ShardId).filter(move |shard| queue.is_none_or(|it| it == *shard));
+    let all = (0..count.get()).map(ShardId).filter(move |shard| queue.is_none_or(|it| it == *shard));
     all.filter(move |shard| answered.is_none_or(|answered| answered.contains(shard)))
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn keys(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcom
     let pattern = pattern(&words[1])?;
     let mut found = Vec::new();
     let Some(prefix) = readable_prefix(call, pattern)? else { return Ok(Reply::Array(found)) };
-    for shard in shards(call, ShardId(0)) {
+    for shard in shards(call) {
         visit_keys(call, shard, &prefix, b"", &mut |key, plain_type, budget| {
             if plain_type.is_some() && glob::matches(pattern, key.as_bytes()) {
                 found.push(Reply::Bulk(values::keep(key.as_bytes(), budget)?));
@@ -151,7 +151,7 @@ pub(super) fn count_keys(call: &mut Call<'_>, shard: ShardId, prefix: &[u8]) -> 
 
 pub(crate) fn dbsize(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
     let prefix = readable_prefix(call, b"*")?.unwrap_or_default();
-    let counts = shards(call, ShardId(0)).map(|shard| count_keys(call, shard, &prefix));
+    let counts = shards(call).map(|shard| count_keys(call, shard, &prefix));
     counts.sum::<Result<_, _>>().map(Reply::count)
 }
 

@@ -6,7 +6,6 @@ use super::{elements, json, scans};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::id::ShardId;
 use meridian_core::item_id::End;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
@@ -98,7 +97,7 @@ fn content_bytes(key: &PlainKey<'_>, samples: usize, budget: &mut Budget) -> Res
 pub(crate) fn keyspace(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
     let (bucket, now) = (call.bucket(), call.now());
     let (mut keys, mut rows, mut sampled, mut expiring, mut ttl_ms) = (0, 0, 0, 0, 0);
-    for shard in scans::shards(call, ShardId(0)) {
+    for shard in scans::shards(call) {
         let count = scans::count_keys(call, shard, b"")?;
         keys += count;
         if count == 0 || sampled >= SAMPLED_KEYS || rows >= SAMPLED_ROWS_MAX {

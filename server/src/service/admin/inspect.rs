@@ -8,7 +8,6 @@ use crate::service::state::Service;
 use meridian_api::cluster::Role;
 use meridian_core::inspect::{Inspection, agree};
 use meridian_core::name::{Bucket, Key};
-use meridian_core::types::Refusal;
 use std::collections::BTreeMap;
 
 /// The answers of the data nodes that hold a key.
@@ -32,9 +31,6 @@ impl Service {
         caller.may(Right::Read(bucket, key.as_bytes()))?;
         let shard = self.shard_of(bucket, key);
         let membership = self.node.membership();
-        if bucket.is_queue() && !membership.version().is_switched() {
-            return Err(Refusal::NotSwitched.into());
-        }
         bucket.placement().map(|name| self.check_placement(name)).transpose()?;
         let mut holders = self.peers.view();
         holders.retain(|PeerView { member, .. }| {

@@ -8,7 +8,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::MembersChange;
 use meridian_api::error::Code;
 use meridian_api::leaders::{Leaders, REGION};
-use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap, ClusterMember, LeaderEntry};
+use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, LeaderEntry};
 use meridian_core::id::NodeId;
 use meridian_core::node::Role;
 use std::collections::BTreeSet;
@@ -17,7 +17,6 @@ impl Service {
     /// Returns the order of leaders, and the voters.
     pub(crate) async fn leaders(&self, caller: &Caller) -> Result<Leaders, ServiceError> {
         caller.may(Right::Monitor)?;
-        self.check_switched()?;
         Ok(view(&Survey::take(self).await))
     }
 
@@ -31,7 +30,6 @@ impl Service {
     ) -> Result<MembersChange, ServiceError> {
         caller.may(Right::Admin)?;
         self.check_filled()?;
-        self.check_switched()?;
         let map = map(self)?;
         let entries = order.iter().map(|text| self.leader_entry(&map, text)).collect::<Result<_, _>>()?;
         let command = ClusterCommand::Leaders(entries);
@@ -43,11 +41,6 @@ impl Service {
         let changed =
             audit::act(caller, "name leaders", &order.join(","), self.node.change_members(command)).await;
         Ok(MembersChange { epoch: changed.map_err(|error| refusal_in(&map, error))?, effect })
-    }
-
-    pub(super) fn check_switched(&self) -> Result<(), ServiceError> {
-        let is_switched = self.node.membership().version().is_switched();
-        is_switched.then_some(()).ok_or_else(|| refusal(ClusterError::NotSwitched))
     }
 
     fn leader_entry(&self, map: &ClusterMap, text: &str) -> Result<LeaderEntry, ServiceError> {

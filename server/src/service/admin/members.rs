@@ -372,7 +372,6 @@ pub(super) fn refusal(error: ClusterError) -> ServiceError {
     }
     let code = match error {
         ClusterError::NoCoordinator => Code::NoCoordinator,
-        ClusterError::NotSwitched => Code::NotAvailable,
         _ => Code::MembersConflict,
     };
     ServiceError::new(code, error.to_string())

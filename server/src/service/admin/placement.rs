@@ -53,7 +53,9 @@ impl Service {
     ) -> Result<PlanReply, ServiceError> {
         caller.may(Right::Admin)?;
         let name = request.placement;
-        name.map(|_| self.check_filled().and_then(|()| self.check_switched())).transpose()?;
+        if name.is_some() {
+            self.check_filled()?;
+        }
         let survey = Survey::take(self).await;
         let map = &*survey.map;
         let if_epoch = request.if_epoch.unwrap_or(map.epoch);

@@ -16,7 +16,6 @@ impl Service {
     /// Returns the region, the level and the homes.
     pub(crate) async fn queues(&self, caller: &Caller) -> Result<QueueDatabases, ServiceError> {
         caller.may(Right::Monitor)?;
-        self.check_switched()?;
         Ok(view(&Survey::take(self).await))
     }
 
@@ -30,7 +29,6 @@ impl Service {
     ) -> Result<MembersChange, ServiceError> {
         caller.may(Right::Admin)?;
         self.check_filled()?;
-        self.check_switched()?;
         let (map, mut effect) = (map(self)?, describe(wanted.as_ref()));
         let region = wanted.as_ref().map_or("any region", |region| &region.name);
         let target =

@@ -22,7 +22,6 @@ impl Service {
     /// Returns the placements.
     pub(crate) async fn placements(&self, caller: &Caller) -> Result<Placements, ServiceError> {
         caller.may(Right::Monitor)?;
-        self.check_switched()?;
         let (survey, mut all) = (Survey::take(self).await, Placements::default());
         (all.epoch, all.placements) = (survey.map.epoch, view(&survey));
         Ok(all)

@@ -15,6 +15,7 @@ use meridian_api::placements;
 use meridian_api::queues::QueueDatabases;
 use meridian_core::coordinator::Placement;
 use meridian_core::id::NodeId;
+use meridian_core::version::FORMAT;
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -106,7 +107,7 @@ fn version(service: &Service, members: &[Member]) -> ClusterVersion {
     let mut version = ClusterVersion::default();
     let waits_for = service.node.membership().switch_waits_for();
     let own = service.node.membership().version();
-    version.switched = own.is_switched();
+    version.switched = own.has_format(FORMAT);
     version.format = own.format_written();
     for member in members {
         if !version.switched && waits_for.contains(&node(member)) {

@@ -62,7 +62,6 @@ pub(in crate::service) enum PeerCall {
     Settle,
     Job(JobCall),
     Replicas(ReplicasCall),
-    /// Only for a peer with protocol 4.
     HomeJob(HomeCall),
     /// The encodings of several [`HomeCall`]s. Each is decoded and answered by itself.
     Bundle(Vec<Vec<u8>>),

@@ -88,11 +88,6 @@ impl Service {
     ) -> Result<Route, ServiceError> {
         call.check(caller)?;
         self.check_name()?;
-        if call.needs_switch() && !self.node.membership().version().is_switched() {
-            // A node that is still joining has yet to hear of the switch.
-            self.check_ready()?;
-            return Err(meridian_core::types::Refusal::NotSwitched.into());
-        }
         sessions::check(self, options)?;
         let has_placement = self.is_placed(caller, call.needs())?;
         let exists = |shard: ShardId| self.shards.contains(shard) || shard.placement().is_some();

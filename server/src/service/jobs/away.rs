@@ -158,12 +158,7 @@ impl Service {
             } else if stands_in || home.is_previous {
                 // If all homes are cut off from each other, the first one must do.
                 let rivals = if is_first_try { self.rivals(home.id, homes) } else { Vec::new() };
-                let call = |job: Job| {
-                    PeerCall::Job(JobCall {
-                        job: Job { terms: job.terms.without_queues().into(), ..job },
-                        rivals,
-                    })
-                };
+                let call = |job| PeerCall::Job(JobCall { job, rivals });
                 Box::pin(self.run_at(home.id, job, call)).await
             } else {
                 let call = |job| PeerCall::HomeJob(HomeCall::new(job, true));

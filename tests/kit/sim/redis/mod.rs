@@ -219,7 +219,7 @@ impl Simulation {
         let before = self.made(at, shard, author);
         let Machine { node, disk, clock, .. } = &mut self.machines[at];
         let flushed = node.transaction(clock.now(self.now_us), disk, |transaction| {
-            transaction.cluster().can_flush.then(|| transaction.flush(shard, &Bucket::of_database(0)))
+            transaction.flush(shard, &Bucket::of_database(0))
         });
         let flushed =
             flushed.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;

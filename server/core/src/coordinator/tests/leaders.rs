@@ -5,7 +5,6 @@ use super::*;
 /// Returns three nodes of which the last is named first, and the second next.
 fn named() -> World {
     let mut world = World::new(3, 1, Planted::default());
-    world.is_switched = true;
     world.calm(10_000);
     let order = ClusterCommand::Leaders([2, 1].map(|at| LeaderEntry::Node(id(at))).into());
     world.command(0, order);
@@ -53,7 +52,7 @@ fn a_primary_that_keeps_failing_gets_few_handovers() {
 
 #[test]
 fn a_slow_leader_resigns_although_its_work_never_ends() {
-    let mut world = World { is_switched: true, ..World::new(3, 1, Planted::default()) };
+    let mut world = World::new(3, 1, Planted::default());
     world.calm(10_000);
     let slow = world.leader().expect("a leader");
     let coordinator = &mut world.seats[slow].coordinator;

@@ -39,7 +39,6 @@ struct World {
     seed: u64,
     now_ms: u64,
     planted: Planted,
-    is_switched: bool,
     flights: Vec<Flight>,
     cut: BTreeSet<usize>,
     leaders: BTreeMap<(Lineage, u64), VoterId>,
@@ -76,7 +75,6 @@ impl World {
             seed,
             now_ms: 0,
             planted,
-            is_switched: false,
             flights: Vec::new(),
             cut: BTreeSet::new(),
             leaders: BTreeMap::new(),
@@ -135,7 +133,6 @@ impl World {
     /// Runs one turn of a node, and checks its result.
     fn act(&mut self, at: usize, act: impl FnOnce(&mut Coordinator, u64)) {
         let Seat { coordinator, storage, .. } = &mut self.seats[at];
-        coordinator.set_switched(self.is_switched);
         act(coordinator, self.now_ms);
         // Each node that a shard moves to has it at once.
         let moves = |shard: &ShardId| {

@@ -35,14 +35,6 @@ pub struct Transaction<'a> {
     is_of_removal: bool,
 }
 
-/// The result of [`Transaction::cluster`].
-pub struct ClusterTraits {
-    /// True after the version switch, from which on there is [`Transaction::flush`].
-    pub can_flush: bool,
-    /// True if a data node lies in another region, where clients may write the same keys.
-    pub has_other_regions: bool,
-}
-
 impl Node {
     /// Runs a transaction as a step of this turn. Its result may leave when the turn is durable.
     /// The writes that it has not undone are kept.
@@ -159,11 +151,10 @@ impl Transaction<'_> {
         Some(self.node.homes.steady_since(shard, next, lead_ms))
     }
 
-    /// Returns the facts about the cluster that decide how some writes are made.
-    pub fn cluster(&self) -> ClusterTraits {
-        let Node { membership, versions, .. } = &*self.node;
-        let has_other_regions = membership.data_nodes().any(|peer| membership.other_region(peer).is_some());
-        ClusterTraits { can_flush: versions.own().is_switched(), has_other_regions }
+    /// True if a data node lies in another region, where clients may write the same keys.
+    pub fn has_other_regions(&self) -> bool {
+        let membership = &self.node.membership;
+        membership.data_nodes().any(|peer| membership.other_region(peer).is_some())
     }
 
     /// Removes all keys that a database has in a shard, with one small delta.
@@ -172,7 +163,7 @@ impl Transaction<'_> {
     /// As [`Transaction::write`].
     ///
     /// # Panics
-    /// Before the version switch, and if the bucket is no database.
+    /// If the bucket is no database.
     pub fn flush(&mut self, shard: ShardId, database: &Bucket) -> Result<(), Refusal> {
         self.check(shard)?;
         let replica = &self.node.shards[shard].replica;
@@ -187,7 +178,7 @@ impl Transaction<'_> {
         self.save(shard, database);
         let hlc = self.node.clock.stamp(self.step.now.wall_ms);
         let delta = Delta { flush: Some(database.clone()), ..Delta::new(dot, deps, hlc, Vec::new()) };
-        assert!(self.cluster().can_flush && delta.is_valid(), "invalid flush: {delta:?}");
+        assert!(delta.is_valid(), "invalid flush: {delta:?}");
         let applied = self.node.apply_new(self.step, shard, delta);
         applied.map(drop).map_err(|error| self.refuse(shard, error.into()))
     }
@@ -226,10 +217,8 @@ impl Transaction<'_> {
     /// Sets the savepoints that a write to a bucket needs.
     fn save(&mut self, shard: ShardId, bucket: &Bucket) {
         self.before.get_or_insert_with(|| BeforeWrites::new(self.node)).save(&mut self.node.shards, shard);
-        if self.node.versions.own().is_switched() {
-            let unit = self.node.unit.get_or_insert_default();
-            (unit.is_of_queue, unit.is_of_removal) = (bucket.is_queue(), self.is_of_removal);
-        }
+        let unit = self.node.unit.get_or_insert_default();
+        (unit.is_of_queue, unit.is_of_removal) = (bucket.is_queue(), self.is_of_removal);
     }
 
     fn end_savepoints(&mut self, keeps: bool) {

@@ -21,8 +21,8 @@ impl Node {
             && self.membership.new_copies().is_empty()
             && self.jobs.shards(Job::Empty).next().is_none();
         let is_current = |at_ms| self.stepped_ms <= at_ms + health::BEHIND_MS_MAX;
-        let is_eligible = self.membership.role() == Role::Data
-            || self.config.coordinator.as_ref()?.is_witness && self.versions.own().is_switched();
+        let is_eligible =
+            self.membership.role() == Role::Data || self.config.coordinator.as_ref()?.is_witness;
         let keeps_copy = self.map()?.store.is_some() && is_eligible;
         let strong = self.strong_state();
         let placements = &self.map()?.placements;

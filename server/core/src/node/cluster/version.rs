@@ -6,8 +6,9 @@
 //!   that hears of the switch follows. No node ever goes back, so no vote is needed.
 //! - Nodes without data need no leader: they begin with the newest format to which all agree.
 //! - A node that joins decides nothing before it has met its cluster.
-//! - Data of format 8 has the previous format as soon as it is opened. Its idempotency keys keep
-//!   their names until the leader reaches every member, and chooses a time for all of them.
+//! - Data of formats 8 and 9 has the previous format as soon as it is opened. The idempotency keys
+//!   of format 8 keep their names until the leader reaches every member, and chooses a time for all
+//!   of them.
 
 use crate::coordinator::ClusterMap;
 use crate::id::{NodeId, OriginId};
@@ -107,7 +108,7 @@ impl Versions {
 
     /// Returns the nodes for which the switch waits, as far as this node knows; none after it.
     pub fn waits_for(&self, map: Option<&ClusterMap>) -> BTreeSet<NodeId> {
-        let map = map.filter(|_| !self.own.is_switched()).into_iter();
+        let map = map.filter(|_| !self.own.has_format(FORMAT)).into_iter();
         map.flat_map(|map| self.concerned(map)).filter(|node| self.agreed_by(*node) < FORMAT).collect()
     }
 
@@ -129,9 +130,11 @@ impl Versions {
                 let keys = KeyRule::undecided(map.lineage.founded_ms);
                 self.adopt(Version { format: FORMAT_PREVIOUS, keys });
             }
+            // No peer of an older format is accepted, so the node waits for nobody.
+            Some(_) if self.own.is_too_old() => self.adopt(Version::of(FORMAT_PREVIOUS)),
             Some(map) => self.settle_open(map),
         }
-        assert_ne!(self.own.format, FORMAT_OLDEST, "no node runs with the oldest format");
+        assert!(!self.own.is_too_old(), "no node runs with {:?}", self.own);
     }
 
     /// Takes note that the node has met its cluster.
@@ -151,12 +154,12 @@ impl Versions {
     pub(crate) fn peer_down(&mut self, peer: NodeId) {
         self.connected.remove(&peer);
         self.untold.remove(&peer);
-        self.notices.retain(|node, notice| *node != peer || notice.version.is_switched());
+        self.notices.retain(|node, notice| *node != peer || notice.version.has_format(FORMAT));
     }
 
     /// Takes the notice of a peer.
     pub(crate) fn hear(&mut self, map: Option<&ClusterMap>, peer: NodeId, notice: VersionNotice) {
-        if notice.version.is_switched() || self.connected.contains(&peer) {
+        if notice.version.has_format(FORMAT) || self.connected.contains(&peer) {
             self.notices.insert(peer, notice);
         }
         if notice.version.format >= FORMAT_PREVIOUS && !self.notice(map).refuses(notice) {
@@ -176,7 +179,7 @@ impl Versions {
     /// Decides as the coordinator's leader. Nodes have accepted idempotency keys up to
     /// `latest_key_ms` under their old names.
     pub(crate) fn lead(&mut self, map: &ClusterMap, latest_key_ms: u64) {
-        if !self.own.is_switched() || !self.own.keys.is_decided() {
+        if !self.own.has_format(FORMAT) || !self.own.keys.is_decided() {
             self.decide(map, latest_key_ms + TOLERANCE_MS);
         }
     }

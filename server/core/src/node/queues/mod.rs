@@ -199,8 +199,7 @@ impl Node {
         } else {
             self.completeness().is_complete(shard)
         };
-        let can_serve = self.versions.own().is_switched()
-            && self.serves(shard)
+        let can_serve = self.serves(shard)
             && self.membership.is_voter_of(shard)
             && !self.shards[shard].replica.is_out_of_service()
             && !self.readiness.is_in_bootstrap()

@@ -94,11 +94,7 @@ impl Node {
             return self.delete_copy(disk, shard);
         }
         let mut draft = Draft { disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        let unread = self.shards[shard].replica.empty_step(
-            &mut draft,
-            self.config.portion_rows,
-            self.versions.own().is_switched(),
-        )?;
+        let unread = self.shards[shard].replica.empty_step(&mut draft, self.config.portion_rows)?;
         if unread > 0 {
             self.turn.outputs.push(Output::Unread { shard, deltas: unread });
         }

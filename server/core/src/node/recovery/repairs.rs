@@ -358,9 +358,7 @@ impl Node {
         } else if is_small {
             self.install(step, shard, theirs, EVERYTHING)?;
         } else {
-            if self.versions.own().is_switched() {
-                self.shards[shard].replica.count_if_empty(&mut self.turn.batch);
-            }
+            self.shards[shard].replica.count_if_empty(&mut self.turn.batch);
             self.shards[shard].replica.begin_installing(&mut self.turn.batch, theirs);
             self.turn.changed.insert(shard);
         }

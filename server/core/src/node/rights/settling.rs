@@ -172,8 +172,7 @@ impl Settling {
         self.rounds.get(&shard).is_some_and(|round| !round.is_final())
     }
 
-    /// Writes the settled shards if they have changed. Only a disk with data of the newest format
-    /// `takes_row`.
+    /// Writes the settled shards if they have changed. Only a disk with data `takes_row`.
     pub(crate) fn write(&mut self, batch: &mut Batch, takes_row: bool) {
         if self.has_changed && (takes_row || self.has_row) {
             rows::put_settled(batch, &self.settled);

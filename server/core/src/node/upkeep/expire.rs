@@ -237,8 +237,7 @@ impl Node {
         });
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let rows = replica.live_rows(&rows, &self.origins);
-        let (wall_ms, is_switched) = (step.now.wall_ms, self.versions.own().is_switched());
-        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_switched };
+        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms: step.now.wall_ms };
         if let Some(delta) = expire::deletion(replica, &rows, author, now, end, list)? {
             self.apply_new(step, shard, delta)?;
         }

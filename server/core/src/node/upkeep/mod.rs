@@ -4,7 +4,7 @@
 //! - Rows are counted into the Merkle trees after an unclean start. All rows are read again once in
 //!   `scrub_interval_ms`.
 //! - Staged rows are installed, or removed if their repair was given up.
-//! - Members, fields and keys are counted once after the version switch.
+//! - Members, fields and keys of a format before 10 are counted once.
 //! - Rows that a range tombstone or a wipe hides are purged.
 //! - Logs are cut (`log_limit`), and rows before their beginning removed.
 //! - Expired keys are deleted (`expire`).
@@ -24,6 +24,7 @@ use crate::replica::{Draft, ReplicaStatus};
 use crate::rows::{self, Remove, ScanLimit};
 use crate::storage::{Disk, Overlay, Space, StorageError};
 use crate::strong::Strong;
+use crate::version::Version;
 use crate::version_vector::{ORIGINS_MAX, VersionVector};
 use alloc::vec::Vec;
 
@@ -200,12 +201,14 @@ impl Node {
         }
     }
 
-    /// Begins the first count of each replica that needs one, after the version switch.
+    /// Begins the first count of each replica that needs one.
     pub(crate) fn first_counts_due(&mut self) {
+        // With 0.2.0 put back, an empty node may still take format 9, which has no counts.
+        if self.versions.own() == Version::OPEN {
+            return;
+        }
         for shard in self.shards.ids() {
-            if self.versions.own().is_switched()
-                && self.shards[shard].replica.begin_first_count(&mut self.turn.batch)
-            {
+            if self.shards[shard].replica.begin_first_count(&mut self.turn.batch) {
                 self.update_jobs(shard);
             }
         }
