@@ -42,8 +42,6 @@ pub struct ReachedNode {
     /// Time of the monotonic clock at which it connected, in milliseconds; `None` if it is not
     /// connected.
     pub since_ms: Option<u64>,
-    /// True if it runs the previous release. It then announces nothing, and runs every job.
-    pub is_previous: bool,
 }
 
 /// The knowledge on which a node acts, once it runs no job that it began with older knowledge.

@@ -243,16 +243,13 @@ impl PeerTable {
         let mut reached = BTreeMap::new();
         for (_, presence) in self.third_nodes() {
             for (id, fitness) in presence.neighbours.iter().copied() {
-                reached.entry(id).or_insert(ReachedNode { id, fitness, since_ms: None, is_previous: false });
+                reached.entry(id).or_insert(ReachedNode { id, fitness, since_ms: None });
             }
         }
         for (id, link) in self.links.iter().filter(|(_, link)| link.member.role == Role::Data) {
             // The first announcement may be on its way.
             let Some(Presence { fitness, .. }) = link.presence else { continue };
-            reached.insert(
-                *id,
-                ReachedNode { id: *id, fitness, since_ms: Some(link.since_ms), is_previous: false },
-            );
+            reached.insert(*id, ReachedNode { id: *id, fitness, since_ms: Some(link.since_ms) });
         }
         reached.remove(&self.members.own().node());
         reached.into_values().collect()

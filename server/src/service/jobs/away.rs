@@ -80,7 +80,7 @@ impl Service {
             return Box::pin(self.run_as_holder(shard, &mut job, may_pass_on)).await;
         }
         match routes.of(first_shard(&job)).first() {
-            Some(home) if may_pass_on && home.id != self.peers.own() && !home.is_previous => {
+            Some(home) if may_pass_on && home.id != self.peers.own() => {
                 let call = |job| PeerCall::HomeJob(HomeCall::new(job, false));
                 Box::pin(self.run_at(home.id, &mut job, call)).await
             }
@@ -155,7 +155,7 @@ impl Service {
             let stands_in = refusal.is_some();
             let ran = if home.id == self.peers.own() {
                 self.run_here(job, stands_in).await
-            } else if stands_in || home.is_previous {
+            } else if stands_in {
                 // If all homes are cut off from each other, the first one must do.
                 let rivals = if is_first_try { self.rivals(home.id, homes) } else { Vec::new() };
                 let call = |job| PeerCall::Job(JobCall { job, rivals });
@@ -169,7 +169,7 @@ impl Service {
                 Code::Quarantined => true,
                 // A home that is only busy stays the home.
                 Code::Overloaded => false,
-                _ => stands_in || home.is_previous,
+                _ => stands_in,
             };
             match ran {
                 Err(error) if goes_on(&error) => refusal = Some(error),

@@ -74,7 +74,7 @@ impl Service {
                 if timeout(HANDOVER_TIME_MAX, self.yielded(&rival, fitness)).await.is_err() {
                     tracing::warn!("taking over as the Redis home while the old one still runs commands");
                 }
-            } else if !rival.is_previous {
+            } else {
                 self.yielded(&rival, fitness).await;
             }
             let mut vectors = self.vectors_of(rival.id).await;

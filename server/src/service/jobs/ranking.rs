@@ -80,16 +80,14 @@ impl Ranking {
     /// are off as soon as they know of their removal.
     pub(super) fn predecessors(&self) -> impl Iterator<Item = ReachedNode> {
         let removed = self.reached.iter().filter(|node| self.map.removed.contains_key(&node.id));
-        self.rivals().copied().chain(removed.map(|node| {
-            if node.is_previous { *node } else { ReachedNode { fitness: Fitness::Off, ..*node } }
-        }))
+        self.rivals().copied().chain(removed.map(|node| ReachedNode { fitness: Fitness::Off, ..*node }))
     }
 
     /// Returns the homes, if this node has this fitness.
     pub(super) fn view(&self, fitness: Fitness) -> HomeView {
         let mut nodes = self.reached.clone();
         nodes.retain(|node| self.map.members.contains_key(&node.id));
-        nodes.push(ReachedNode { id: self.own, fitness, since_ms: None, is_previous: false });
+        nodes.push(ReachedNode { id: self.own, fitness, since_ms: None });
         nodes.retain(|node| node.fitness != Fitness::Off);
         let holders: Vec<_> = holders(&self.map, self.shards).collect();
         let of_shard = |holders: &&BTreeSet<NodeId>| {
