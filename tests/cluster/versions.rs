@@ -49,7 +49,7 @@ fn a_new_cluster_is_switched_and_tells_similar_keys_apart() {
     cluster.nodes[2].wait_for_log("--hold-version has no effect");
     cluster.wait_converged().unwrap();
     for node in &cluster.nodes {
-        assert_eq!(format_file(node), "3");
+        assert_eq!(format_file(node), "4");
         keys.iter().for_each(|key| assert_eq!(count(node, key), [4; 2], "{key} again"));
     }
 }
@@ -77,20 +77,20 @@ fn a_cluster_switches_when_no_node_holds_the_version() {
     }
     for node in &cluster.nodes {
         wait_for(node, "waits_for", &json!(["n1"]));
-        assert_eq!(format_file(node), "2", "an empty database takes the version of its cluster");
+        assert_eq!(format_file(node), "3", "an empty database takes the version of its cluster");
     }
     let status = cluster.nodes[0].cli(&["cluster", "status", "--json"]).run().unwrap();
     let status: Json = serde_json::from_str(&status).unwrap();
-    assert_eq!(status["version"]["format"], 9);
-    let build = concat!(env!("CARGO_PKG_VERSION"), "+format.10");
-    assert_eq!(status["version"]["nodes"]["n2"], json!({"build": build, "protocol": 4}));
+    assert_eq!(status["version"]["format"], 10);
+    let build = concat!(env!("CARGO_PKG_VERSION"), "+format.11");
+    assert_eq!(status["version"]["nodes"]["n2"], json!({"build": build, "protocol": 5}));
 
     cluster.nodes[0].kill().unwrap();
     cluster.nodes[0].remove_option(HOLD);
     cluster.nodes[0].restart().unwrap();
     for node in &cluster.nodes {
-        wait_for(node, "format", &json!(10));
-        assert_eq!(format_file(node), "3");
+        wait_for(node, "format", &json!(11));
+        assert_eq!(format_file(node), "4");
         assert_eq!(count(node, &key), [1; 2], "a retry across the switch counts once");
     }
 }
@@ -110,7 +110,7 @@ fn neither_the_restart_of_a_gateway_nor_a_removal_ends_a_hold_unannounced() {
     assert!(gateway.log().contains("holds the version"), "{}", gateway.log());
     let effect = node.command("members/g/remove").unwrap().text();
     assert!(effect.contains("that switch cannot be undone"), "{effect}");
-    wait_for(node, "format", &json!(10));
+    wait_for(node, "format", &json!(11));
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn two_clusters_of_different_versions_stay_apart_until_both_have_switched() {
     [&*new, &*old].into_iter().for_each(|other| both.join(other));
     both.restart().unwrap();
     both.wait_for_log("different data formats");
-    assert_eq!([&*old, &*new].map(format_file), ["2", "3"]);
+    assert_eq!([&*old, &*new].map(format_file), ["3", "4"]);
     old.kill().unwrap();
     old.remove_option(HOLD);
     old.restart().unwrap();

@@ -1,5 +1,5 @@
-//! The bytes of protocol 3. `protocol-3.txt` has the samples of every message as the release
-//! 49ff53d encodes them, one in each line. The file never changes.
+//! The bytes of protocol 4. `protocol-4.txt` has the samples of every message as the release
+//! 0.2.0 encodes them, one in each line. The file never changes.
 
 use meridian_core::codec::Encode as _;
 use meridian_core::message::Message;
@@ -8,10 +8,10 @@ use meridian_tests::decoders::samples;
 use std::collections::BTreeSet;
 
 #[test]
-fn the_messages_of_protocol_3_keep_their_bytes() {
+fn the_messages_of_protocol_4_keep_their_bytes() {
     let samples = samples::messages();
     let mut tags = BTreeSet::new();
-    for line in include_str!("protocol-3.txt").lines() {
+    for line in include_str!("protocol-4.txt").lines() {
         let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).unwrap();
         let bytes: Vec<u8> = (0..line.len()).step_by(2).map(byte).collect();
         let message = Message::from_bytes(&bytes).unwrap_or_else(|error| panic!("{line}: {error}"));
@@ -27,5 +27,5 @@ fn the_messages_of_protocol_3_keep_their_bytes() {
         assert!(has_data || samples.contains(&message), "{line} has another meaning: {message:?}");
         tags.insert(bytes[0]);
     }
-    assert_eq!(tags, (1..=12).collect());
+    assert_eq!(tags, (1..=14).collect());
 }

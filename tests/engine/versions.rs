@@ -7,7 +7,7 @@ use meridian_core::id::{NodeId, OriginId, RequestId};
 use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
-use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version};
+use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_tests::lab::{config, node_id, put};
 use meridian_tests::writes::write_of;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -174,6 +174,26 @@ fn a_node_of_format_9_has_format_10_when_it_opens_alone_and_keeps_its_rule_for_k
         (1..3).for_each(|at| nodes.start(at, config()));
         assert_eq!(nodes.settle(), Version { format: FORMAT, keys });
     }
+}
+
+#[test]
+fn the_previous_release_gets_notices_that_it_can_decode() {
+    let version = Version { format: FORMAT_PREVIOUS, keys: KeyRule { founded_ms: 5, hashed_from_ms: 6 } };
+    let notice = VersionNotice { version, format_max: FORMAT, founder: OriginId(7) };
+    let bytes = notice.for_previous_release().map(|notice| notice.to_bytes());
+    assert_eq!(bytes, Some(vec![10, 5, 6, 10, 0, 0, 0, 0, 0, 0, 0, 0]));
+    assert_eq!(VersionNotice { version: Version::of(FORMAT), ..notice }.for_previous_release(), None);
+}
+
+#[test]
+fn an_empty_node_stores_no_counts_before_it_has_a_version() {
+    let mut nodes = Nodes::default();
+    nodes.start(0, joining());
+    assert_eq!(nodes.settle(), Version::OPEN);
+    let has_counts = |nodes: &Nodes| nodes.disks[0].rows(Space::Meta).any(|(row, _)| row[0] == 20);
+    assert!(!has_counts(&nodes), "0.2.0 could still give the directory format 9");
+    nodes.give_all(&Input::Joined);
+    assert!(nodes.settle().has_format(11) && has_counts(&nodes));
 }
 
 #[test]

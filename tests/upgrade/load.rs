@@ -1,8 +1,8 @@
 //! HTTP, strong and Redis clients that write all the time, and the check that nothing is lost.
 
+use crate::redis::WORKLOADS;
 use anyhow::{Context as _, Result, ensure};
 use meridian_client::{Client, Lock};
-use meridian_harness::resp::{Connection, Frame};
 use meridian_harness::{NodeProcess, eventually, wait_until};
 use serde_json::{Value as Json, json};
 use std::net::SocketAddr;
@@ -19,22 +19,22 @@ const ROUNDS_PER_KEY: u64 = 8;
 const LONG: Duration = Duration::from_secs(3_600);
 const SHORT: Duration = Duration::from_secs(1);
 
-/// A strong client, a Redis client, and an HTTP client for each node, which prefers that node. Each
-/// client knows all nodes.
+/// A strong client, a Redis client for each workload, and an HTTP client for each node, which
+/// prefers that node. Each client knows all nodes.
 #[derive(Default)]
 pub(crate) struct Load {
     stops: Arc<AtomicBool>,
     clients: Vec<(Arc<AtomicU64>, JoinHandle<()>)>,
-    /// Number of Redis rounds that were interrupted, and repeated at the next node.
-    interrupted: Arc<AtomicU64>,
+    /// Number of rounds of each Redis client that were interrupted, and repeated at the next node.
+    interrupted: Vec<Arc<AtomicU64>>,
 }
 
 /// The numbers of rounds that the clients have completed.
 #[derive(Debug)]
 pub(crate) struct Rounds {
     strong: u64,
-    redis: u64,
-    redis_interrupted: u64,
+    /// The completed and the interrupted rounds of each Redis client.
+    redis: Vec<(u64, u64)>,
     http: Vec<u64>,
 }
 
@@ -49,16 +49,19 @@ impl Load {
         let (client, runtime) = connect(0)?;
         let lock = runtime.block_on(async { client.strong("strong.load").lock("lock").ttl(LONG).await })?;
         load.add(move |round| runtime.block_on(strong_round(&client, &lock, round)));
-        let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::redis).collect();
-        let interrupted = load.interrupted.clone();
-        load.add(move |round| {
-            eventually(|| {
-                let at = (round + interrupted.load(Ordering::Relaxed)) as usize % addresses.len();
-                let done = redis_round(addresses[at], round);
-                interrupted.fetch_add(done.is_err().into(), Ordering::Relaxed);
-                done
-            })
-        });
+        for workload in WORKLOADS {
+            let addresses: Vec<SocketAddr> = nodes.iter().map(NodeProcess::redis).collect();
+            let interrupted = Arc::new(AtomicU64::new(0));
+            load.interrupted.push(interrupted.clone());
+            load.add(move |round| {
+                eventually(|| {
+                    let at = (round + interrupted.load(Ordering::Relaxed)) as usize % addresses.len();
+                    let done = workload.round(addresses[at], round);
+                    interrupted.fetch_add(done.is_err().into(), Ordering::Relaxed);
+                    done
+                })
+            });
+        }
         for first in 0..nodes.len() {
             let (client, runtime) = connect(first)?;
             load.add(move |round| runtime.block_on(write_round(&client, first, round)));
@@ -86,8 +89,13 @@ impl Load {
             rounds.load(Ordering::Relaxed)
         };
         let rounds: Vec<u64> = self.clients.into_iter().map(end).collect();
-        let redis_interrupted = self.interrupted.load(Ordering::Relaxed);
-        Rounds { strong: rounds[0], redis: rounds[1], redis_interrupted, http: rounds[2..].into() }
+        let (redis, http) = rounds[1..].split_at(WORKLOADS.len());
+        let interrupted = self.interrupted.iter().map(|count| count.load(Ordering::Relaxed));
+        Rounds {
+            strong: rounds[0],
+            redis: redis.iter().copied().zip(interrupted).collect(),
+            http: http.into(),
+        }
     }
 
     /// Starts a client that does one round after the other.
@@ -115,18 +123,6 @@ async fn strong_round(client: &Client, lock: &Lock, round: u64) -> Result<()> {
     Ok(job.done().await?)
 }
 
-/// Writes each type of Redis. It fails if the node, or the home of the keys, stops meanwhile.
-fn redis_round(address: SocketAddr, round: u64) -> Result<()> {
-    let mut connection = Connection::try_open(address)?;
-    let writes =
-        [format!("SET text:{round} {round}"), format!("HSET hash {round} x"), format!("SADD set {round}")];
-    for command in writes.iter().map(String::as_str).chain(["INCR count"]) {
-        let reply = connection.pipeline(&[command])?.remove(0);
-        ensure!(matches!(reply, Frame::Status(_) | Frame::Integer(_)), "{command}: {reply}");
-    }
-    Ok(())
-}
-
 async fn write_round(client: &Client, number: usize, round: u64) -> Result<()> {
     let bucket = client.bucket("load");
     let key = |name: &str| format!("{number}/{}/{name}", round / ROUNDS_PER_KEY);
@@ -137,6 +133,8 @@ async fn write_round(client: &Client, number: usize, round: u64) -> Result<()> {
     bucket.set(key("set")).add([&text, "removed"]).await?;
     bucket.set(key("set")).remove(["removed"]).await?;
     bucket.flag(key("flag")).enable().await?;
+    bucket.flag(key("disabled")).enable().await?;
+    bucket.flag(key("disabled")).disable().await?;
     bucket.max(key("max")).observe(round as i64).await?;
     bucket.min(key("min")).observe(round as i64).await?;
     bucket.map(key("map")).change().set("last", &round).increment("count", 1).add("all", [&text]).await?;
@@ -159,15 +157,10 @@ async fn write_round(client: &Client, number: usize, round: u64) -> Result<()> {
 
 /// Checks that a node shows what the clients have written in their rounds.
 pub(crate) fn check(node: &NodeProcess, rounds: &Rounds) {
-    let Rounds { strong, redis, redis_interrupted, .. } = *rounds;
-    assert_eq!(node.get("/v1/kv/strong.load/count").expect("an answer").json(), strong);
-    let mut connection = node.redis_client();
-    let texts: Vec<String> = (0..redis).map(|round| format!("text:{round}")).collect();
-    for command in ["HLEN hash", "SCARD set", &format!("EXISTS {}", texts.join(" "))] {
-        assert_eq!(connection.say(command), redis.to_string(), "{command:.20} at {}", node.name());
+    assert_eq!(node.get("/v1/kv/strong.load/count").expect("an answer").json(), rounds.strong);
+    for (workload, (done, interrupted)) in WORKLOADS.iter().zip(&rounds.redis) {
+        (workload.check)(&mut node.redis_client(), *done, *interrupted);
     }
-    let count: u64 = connection.ask("GET count").text().parse().expect("a number");
-    assert!((redis..=redis + redis_interrupted).contains(&count), "{count} after {rounds:?}");
     check_http(node, &rounds.http);
 }
 
@@ -194,13 +187,14 @@ fn check_http(node: &NodeProcess, rounds: &[u64]) {
 }
 
 /// Returns the values of the keys that some rounds have written.
-fn expected(first: u64, last: u64) -> [(&'static str, Json); 8] {
+fn expected(first: u64, last: u64) -> [(&'static str, Json); 9] {
     let all: Vec<String> = (first..=last).map(|round| format!("r{round:08}")).collect();
     [
         ("register", json!(last)),
         ("counter", json!(all.len())),
         ("set", json!(all)),
         ("flag", json!(true)),
+        ("disabled", json!(false)),
         ("max", json!(last)),
         ("min", json!(first)),
         ("map", json!({"last": last, "count": all.len(), "all": all})),

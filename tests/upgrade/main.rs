@@ -4,6 +4,7 @@
 
 mod answers;
 mod load;
+mod redis;
 
 use anyhow::{Result, ensure};
 use load::Load;
@@ -35,6 +36,8 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() -> Result<()> {
     let key = uuid_of_now()?;
     retry(&cluster.nodes[0], &key)?;
     cluster.nodes.iter().for_each(|node| drop(node.redis_client()));
+    redis::prepare(&cluster.nodes[0]);
+    cluster.wait_converged()?;
     let load = Load::start(&cluster.nodes)?;
     load.goes_on("all nodes run the previous release");
     for at in 0..count {
@@ -45,6 +48,8 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() -> Result<()> {
         transcript::check(last, &format!("at-gateway-{at}"), &answers);
         pass_ticket(&token, last, upgraded)?;
         pass_ticket(&token, upgraded, last)?;
+        pass_message(last, upgraded)?;
+        pass_message(upgraded, last)?;
     }
     wait_for(&cluster.nodes, "/version/waits_for", &json!(["g1", "n1", "n2", "n3", "n4", "n5"]))?;
     restore_in_previous_release(&cluster.nodes[0], &scratch.path().join("restored"))?;
@@ -58,17 +63,17 @@ fn a_cluster_is_upgraded_and_rolled_back_under_load() -> Result<()> {
     wait_for(&cluster.nodes[1..], "/version/waits_for", &json!(["n1"]))?;
     let status = cluster.nodes[1].status()?;
     ensure!(
-        status["version"]["format"] == 9 && status["version"]["nodes"]["n1"]["protocol"] == 3,
+        status["version"]["format"] == 10 && status["version"]["nodes"]["n1"]["protocol"] == 4,
         "{status}"
     );
     replace(&mut cluster.nodes[0], &load, new)?;
-    wait_for(&cluster.nodes, "/version/format", &json!(10))?;
+    wait_for(&cluster.nodes, "/version/format", &json!(11))?;
     load.goes_on("all nodes have switched");
     transcript::check(&cluster.nodes[count - 1], "switched", &answers);
     let node = &mut cluster.nodes[1];
     stop(node)?;
     node.use_binary(old);
-    released::check_refused(node, "unsupported layout 3")?;
+    released::check_refused(node, "unsupported layout 4")?;
     node.use_binary(new);
     node.restart()?;
     load.goes_on("n2 has refused the old binary");
@@ -122,40 +127,68 @@ fn empty_nodes_take_the_old_version_and_old_nodes_are_refused_after_the_switch()
 }
 
 #[test]
-fn a_cluster_that_is_held_at_format_8_stays_there_until_all_its_nodes_are_upgraded() -> Result<()> {
-    let (old, new) = (&previous(), binary());
+fn a_cluster_that_is_held_at_format_9_stays_there_until_all_its_nodes_are_upgraded() -> Result<()> {
     let scratch = Scratch::new("upgrade-held");
-    let mut cluster = Cluster::build(scratch.path()).binary(old).nodes(3).options(&[HOLD]).start()?;
     let key = uuid_of_now()?;
-    retry(&cluster.nodes[0], &key)?;
+    let mut cluster = held_with_one_new_node(&scratch, &key)?;
+    cluster.nodes.iter_mut().step_by(2).try_for_each(stop)?;
+    for node in cluster.nodes.iter_mut().step_by(2) {
+        node.remove_option(HOLD);
+        node.use_binary(binary());
+        node.restart()?;
+        retry(node, &key)?;
+    }
+    wait_for(&cluster.nodes, "/version/format", &json!(11))?;
+    check_reunited(&cluster, &key)
+}
+
+#[test]
+fn a_cluster_that_ends_its_hold_of_format_9_takes_a_node_back_that_was_upgraded_early() -> Result<()> {
+    let scratch = Scratch::new("upgrade-released");
+    let key = uuid_of_now()?;
+    let mut cluster = held_with_one_new_node(&scratch, &key)?;
+    for node in cluster.nodes.iter_mut().step_by(2) {
+        node.remove_option(HOLD);
+        restart(node, &previous())?;
+    }
+    wait_for(&cluster.nodes, "/version/format", &json!(10))?;
+    wait_for(&cluster.nodes[1..2], "/version/waits_for", &json!(["n1", "n3"]))?;
+    check_reunited(&cluster, &key)
+}
+
+/// Starts three nodes of the previous release that hold format 9, and upgrades the second one. Each
+/// node then counts once, and the old ones must still have their format.
+fn held_with_one_new_node(scratch: &Scratch, key: &str) -> Result<Cluster> {
+    let mut cluster = Cluster::build(scratch.path()).binary(&previous()).nodes(3).options(&[HOLD]).start()?;
+    retry(&cluster.nodes[0], key)?;
     cluster.wait_voters(3, 0)?;
     cluster.wait_converged()?;
     let node = &mut cluster.nodes[1];
     stop(node)?;
-    node.use_binary(new);
-    released::check_refused(node, "Finish the switch to format 9 with the release 49ff53d")?;
+    node.use_binary(binary());
+    released::check_refused(node, "Finish the switch to format 10 with the release 0.2.0")?;
     node.remove_option(HOLD);
     node.restart()?;
-    // The node dials one of the others, and is dialled by one.
-    node.wait_for_log("let the release 49ff53d switch them");
-    node.wait_for_log("finish the upgrade of the older one");
-    retry(node, &key)?;
+    node.wait_for_log("raising the data format from 9 to 10");
+    // The node is dialled by the others, and dials them.
+    node.wait_for_log("let the release 0.2.0 switch them");
+    node.wait_for_log("still has data format 9 must switch");
+    retry(node, key)?;
     (0..3).try_for_each(|at| cluster.request(at, "POST", "/v1/kv/t/k", INCREMENT).map(drop))?;
-    for node in cluster.nodes.iter_mut().step_by(2) {
-        ensure!(node.status()?["version"]["format"] == 8, "{} has followed", node.name());
-        stop(node)?;
+    for node in cluster.nodes.iter().step_by(2) {
+        node.wait_for_log("peer refused: two clusters with different data formats");
+        ensure!(node.status()?["version"]["format"] == 9, "{} has followed", node.name());
     }
-    for node in cluster.nodes.iter_mut().step_by(2) {
-        node.remove_option(HOLD);
-        node.use_binary(new);
-        node.restart()?;
-        retry(node, &key)?;
-    }
-    wait_for(&cluster.nodes, "/version/format", &json!(10))?;
+    Ok(cluster)
+}
+
+/// Checks that the nodes of [`held_with_one_new_node`] have exchanged their writes.
+fn check_reunited(cluster: &Cluster, key: &str) -> Result<()> {
+    cluster.wait_healthy()?;
     cluster.wait_converged()?;
     for node in &cluster.nodes {
         assert_eq!(node.get("/v1/kv/t/k")?.text(), "3");
-        retry(node, &key)?;
+        retry(node, key)?;
     }
     Ok(())
 }
@@ -204,6 +237,16 @@ fn pass_ticket(token: &str, from: &NodeProcess, to: &NodeProcess) -> Result<()> 
     watch
         .send(format!("GET /v1/watch/load?ticket={ticket} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes())?;
     watch.read_until("\"key\":")
+}
+
+/// Checks that a publication at one node reaches a subscriber at another.
+fn pass_message(from: &NodeProcess, to: &NodeProcess) -> Result<()> {
+    let mut subscriber = to.redis_client();
+    subscriber.ask("SUBSCRIBE news");
+    from.redis_client().ask("PUBLISH news upgraded");
+    let message = subscriber.receive()?.to_string();
+    ensure!(message == r#"["message", "news", "upgraded"]"#, "{message}");
+    Ok(())
 }
 
 /// Checks that the previous release restores a backup of today's.

@@ -1,14 +1,14 @@
 //! The version of a node, as it stores it and tells it to its peers.
 //!
 //! Until the *switch*, a node writes and sends only what the previous release reads. The module
-//! `node::version` decides when a cluster switches.
+//! `node::cluster::version` decides when a cluster switches.
 
 use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::id::OriginId;
 use alloc::vec::Vec;
 
 /// The newest data format. A node writes it after the switch.
-pub const FORMAT: u64 = 10;
+pub const FORMAT: u64 = 11;
 /// The data format of the previous release. A node writes it until the switch.
 pub const FORMAT_PREVIOUS: u64 = 10;
 /// The oldest data format that opens without a migration. Its rows, and those of format 9, are
@@ -96,6 +96,18 @@ pub struct VersionNotice {
 }
 
 impl VersionNotice {
+    /// Returns the notice for a node of the previous release; `None` after the switch.
+    ///
+    /// It agrees only to the format that such a node can decode, and names no founder. So the node
+    /// refuses the sender while it still has format 9, instead of following it to format 10. After
+    /// its own switch it ignores the founder.
+    pub fn for_previous_release(self) -> Option<VersionNotice> {
+        if self.version.format > FORMAT_PREVIOUS {
+            return None;
+        }
+        Some(VersionNotice { format_max: FORMAT_PREVIOUS, founder: OriginId(0), ..self })
+    }
+
     /// True if the sender must take no data from a peer, because the peer has switched with another
     /// cluster. Members of the sender's cluster may be unable to read that data.
     pub fn refuses(self, peer: VersionNotice) -> bool {
@@ -106,9 +118,9 @@ impl VersionNotice {
 }
 
 /// The byte for each format of a version. From format 10 on it is the number itself.
-const FORMATS: [(u64, u8); 4] = [(0, 1), (8, 2), (9, 3), (10, 10)];
+const FORMATS: [(u64, u8); 5] = [(0, 1), (8, 2), (9, 3), (10, 10), (11, 11)];
 /// The byte for each format to which a node may agree.
-const FORMATS_MAX: [(u64, u8); 3] = [(8, 1), (9, 0), (10, 10)];
+const FORMATS_MAX: [(u64, u8); 4] = [(8, 1), (9, 0), (10, 10), (11, 11)];
 
 impl Encode for Version {
     fn encode(&self, out: &mut Vec<u8>) {

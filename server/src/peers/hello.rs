@@ -13,7 +13,7 @@ use ring::hmac;
 use serde::{Deserialize, Serialize};
 
 /// The newest version of the protocol.
-const PROTOCOL: u16 = 4;
+const PROTOCOL: u16 = 5;
 /// The protocol of the previous release. A node supports it until the version switch.
 pub(super) const PROTOCOL_PREVIOUS: u16 = 4;
 /// Maximum bytes of a hello. A longer one ends the connection.
@@ -37,8 +37,10 @@ pub(super) struct Hello {
     pub(super) member: Member,
     /// Name of the sender's build.
     build: Option<String>,
-    /// The sender's encoded [`VersionNotice`] for protocol 4.
+    /// The sender's encoded [`VersionNotice`] for protocol 4, if it supports that.
     version: Option<Vec<u8>>,
+    /// The same for protocol 5. A node of protocol 4 cannot decode its formats.
+    version_5: Option<Vec<u8>>,
 }
 
 /// The content of a valid hello.
@@ -140,7 +142,8 @@ impl CloseReason {
             CloseReason::OtherHash => "one cluster is older than hash tags: only an empty node can join it",
             CloseReason::OtherVersion => {
                 "two clusters with different data formats: finish the upgrade of the older one, or start the new \
-                 node on an empty directory with --join"
+                 node on an empty directory with --join. A node of 0.2.0 that still has data format 9 must switch to \
+                 format 10 first: start it without --hold-version, or upgrade it"
             }
         }
     }
@@ -164,7 +167,8 @@ impl Handshake {
             run: format!("{:x}", self.run.0),
             member: own.clone(),
             build: Build::own().name,
-            version: Some(notice.to_bytes()),
+            version: notice.for_previous_release().map(|notice| notice.to_bytes()),
+            version_5: Some(notice.to_bytes()),
         };
         serde_json::to_vec(&hello).expect("strings and numbers are serializable")
     }
@@ -194,8 +198,9 @@ impl Handshake {
             return Err(CloseReason::OtherHash);
         }
         let run = u64::from_str_radix(&hello.run, 16).map_err(|_| CloseReason::Invalid)?;
-        let notice = VersionNotice::from_bytes(&hello.version.unwrap_or_default())
-            .map_err(|_| CloseReason::Invalid)?;
+        let notice = if protocol == PROTOCOL_PREVIOUS { hello.version } else { hello.version_5 };
+        let notice =
+            VersionNotice::from_bytes(&notice.unwrap_or_default()).map_err(|_| CloseReason::Invalid)?;
         if notice.version.is_too_old() {
             return Err(CloseReason::NoCommonVersion);
         }
@@ -249,5 +254,32 @@ mod tests {
         let other_shards = Handshake { shards: ShardCount::new(16).unwrap(), ..handshake(1) };
         assert_eq!(other_shards.check(n1.node(), &hello, BEFORE), Err(CloseReason::OtherShards));
         assert_eq!(ours.check(n1.node(), b"{}", BEFORE), Err(CloseReason::Invalid));
+    }
+
+    #[test]
+    fn protocol_4_is_supported_until_the_switch() {
+        let ours = handshake(1);
+        let n1 = member(&ours, "n1");
+        let hello = |version| String::from_utf8(ours.hello(&n1, notice(version))).unwrap();
+        assert!(hello(BEFORE).contains("[4,5]") && hello(AFTER).contains("[5,5]"));
+        let agreed = |hello: &str, own| {
+            let greeting = ours.check(n1.node(), hello.as_bytes(), own)?;
+            Ok((greeting.build.protocol, greeting.notice))
+        };
+        let with = |versions| hello(BEFORE).replace("[4,5]", versions);
+        let previous = notice(BEFORE).for_previous_release().unwrap();
+        assert_eq!(agreed(&with("[4,4]"), BEFORE), Ok((4, previous)));
+        assert_eq!(agreed(&with("[4,4]"), AFTER), Err(CloseReason::NoCommonVersion));
+        // A node of 0.2.0 offers protocols 3 and 4 while it is empty, and while it has format 9.
+        let unswitched = |version| agreed(&hello(version).replace("[4,5]", "[3,4]"), BEFORE);
+        assert_eq!(unswitched(Version::OPEN), Ok((4, VersionNotice { version: Version::OPEN, ..previous })));
+        assert_eq!(unswitched(Version::of(9)), Err(CloseReason::NoCommonVersion));
+        assert_eq!(agreed(&hello(BEFORE), AFTER), Ok((5, notice(BEFORE))));
+        assert_eq!(agreed(&hello(AFTER), BEFORE), Ok((5, notice(AFTER))));
+        for versions in ["[2,3]", "[3,3]", "[6,7]", "[5,4]"] {
+            assert_eq!(agreed(&with(versions), BEFORE), Err(CloseReason::NoCommonVersion));
+        }
+        let later = with("[5,6]").replacen('{', "{\"more\":1,", 1);
+        assert_eq!(agreed(&later, AFTER), Ok((5, notice(BEFORE))), "fields of a later version are ignored");
     }
 }

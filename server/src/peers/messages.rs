@@ -5,7 +5,7 @@
 use super::PeersState;
 use super::compression::{Compressor, Decompressor};
 use super::frame::{self, FRAME_BYTES_MAX};
-use super::hello::{CloseReason, protocol_min};
+use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use super::topics;
 use crate::node::outbox::{Lane, Queues};
 use anyhow::{Context as _, bail, ensure};
@@ -74,7 +74,12 @@ pub(super) async fn write(
             connection.close(reason.code(), reason.text().as_bytes());
             bail!(reason.text());
         }
-        while let Some(message) = messages.pop_front() {
+        while let Some(mut message) = messages.pop_front() {
+            if let Message::Version(notice) = &mut message
+                && terms.protocol == PROTOCOL_PREVIOUS
+            {
+                *notice = notice.for_previous_release().expect("the switch ends the connection");
+            }
             writer.add(&shared, message)?;
             if writer.frames.len() < WRITE_BYTES && !messages.is_empty() {
                 continue;

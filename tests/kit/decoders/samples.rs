@@ -462,7 +462,7 @@ pub fn messages() -> Vec<Message> {
     messages.extend(answers().into_iter().map(|answer| Message::Answer { shard, id: request_id(), answer }));
     messages
         .extend(coordinator_messages().into_iter().map(|message| Message::Coordinator(Box::new(message))));
-    for format_max in [FORMAT_OLDEST, FORMAT_PREVIOUS, FORMAT] {
+    for format_max in FORMAT_OLDEST..=FORMAT {
         let notice = |version| VersionNotice { version, format_max, founder: ORIGINS[0] };
         messages.extend(versions().map(notice).map(Message::Version));
     }
@@ -506,9 +506,9 @@ fn channel_messages() -> [ChannelMessage; 3] {
 }
 
 /// Returns every version of a node.
-pub fn versions() -> [Version; 4] {
+pub fn versions() -> [Version; 5] {
     let decided = |format| Version { format, keys: KeyRule { founded_ms: 7, hashed_from_ms: 1 << 41 } };
-    [Version::OPEN, Version::of(FORMAT_OLDEST), decided(FORMAT_PREVIOUS), decided(FORMAT)]
+    [Version::OPEN, Version::of(FORMAT_OLDEST), decided(9), decided(FORMAT_PREVIOUS), decided(FORMAT)]
 }
 
 fn voter_id() -> VoterId {

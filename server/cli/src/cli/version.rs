@@ -48,12 +48,12 @@ mod tests {
     #[test]
     fn the_status_says_why_the_switch_waits_for_each_member() {
         let text = |json| describe(&serde_json::from_str(json).unwrap());
-        let mixed = r#"{"version":{"format":9,"switched":false,"waits_for":["n1","n2","n3"],"nodes":{
-            "n1":{"build":"b","protocol":4},"n2":{"build":"a","protocol":3},"n4":{"build":"b","protocol":4}}}}"#;
+        let mixed = r#"{"version":{"format":10,"switched":false,"waits_for":["n1","n2","n3"],"nodes":{
+            "n1":{"build":"b","protocol":5},"n2":{"build":"a","protocol":4},"n4":{"build":"b","protocol":5}}}}"#;
         assert_eq!(
             text(mixed),
-            "version: data format 9; the switch waits for n1 (--hold-version), n2 (not upgraded), n3 (not connected)\n\
-             build a, protocol 3: n2\nbuild b, protocol 4: n1, n4\n"
+            "version: data format 10; the switch waits for n1 (--hold-version), n2 (not upgraded), n3 (not connected)\n\
+             build a, protocol 4: n2\nbuild b, protocol 5: n1, n4\n"
         );
         assert_eq!(text("{}"), "", "the answer of 3b63dc9");
     }
