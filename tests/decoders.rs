@@ -4,6 +4,8 @@
 //! `make fuzz` runs the same targets for longer, guided by coverage. The decoders of the server are
 //! tested beside their code (`server/src/decoders.rs`).
 
+#![cfg_attr(debug_assertions, allow(dead_code, reason = "only `make check` runs the `heavy_` tests"))]
+
 use meridian_core::cell::Type;
 use meridian_core::coordinator::{BallotContent, ClusterCommand, CoordinatorMessage};
 use meridian_core::delta::Effect;
@@ -167,16 +169,16 @@ fn measure(run: &mut dyn FnMut()) -> u64 {
     allocation_counter::measure(run).bytes_max
 }
 
-#[test]
-fn no_bytes_break_a_decoder() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_no_bytes_break_a_decoder() {
     for target in decoders::all() {
         let tally = decoders::short_run(&target, &decoders::found(target.name), MUTATIONS, &measure);
         println!("{:18} {:7} executions, {:6} accepted", target.name, tally.executions, tally.accepted);
     }
 }
 
-#[test]
-fn no_extreme_number_and_no_mutation_of_a_redis_command_breaks_a_node() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_no_extreme_number_and_no_mutation_of_a_redis_command_breaks_a_node() {
     for target in commands::TARGETS {
         let mut inputs = decoders::found(target.name);
         for seed in (target.seeds)() {

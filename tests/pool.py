@@ -25,7 +25,9 @@ JOBS = {"computing": 2, "waiting": int(os.environ.get("TEST_JOBS", "12")), "time
 # Only the tests with this text in their names run. Their output is shown even if they pass.
 ONLY = os.environ.get("ONLY", "")
 # These programs neither wait nor read a clock, so they can run at the lowest priority.
-COMPUTING = {"long", "schedules"}
+COMPUTING = {"decoders", "engine", "listing", "long", "schedules"}
+# `cargo test` runs these programs too, apart from the tests whose names begin with `heavy_`.
+SHARED = {"api", "decoders", "engine"}
 # A test that takes longer hangs. It is killed, and fails. Computing tests get only the processor
 # time that the build and the other tests leave.
 SECONDS_MAX = {"computing": 3600, "waiting": 1200, "timed": 1200, "quiet": 1200}
@@ -44,6 +46,10 @@ class Test:
 
     def __str__(self) -> str:
         return f"{self.program}::{self.name}"
+
+    def is_in_cargo_test(self) -> bool:
+        """Returns true if `make test` has run this test already."""
+        return self.program in SHARED and not self.name.rpartition("::")[2].startswith("heavy_")
 
     def group(self) -> str:
         """Returns the group that runs this test."""
@@ -156,7 +162,7 @@ def main() -> int:
     directory, group = Path(sys.argv[1]), sys.argv[2]
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     tests = list_tests(directory / "programs.json")
-    tests = [test for test in tests if ONLY in str(test)]
+    tests = [test for test in tests if ONLY in str(test) and not test.is_in_cargo_test()]
     if not tests:
         sys.exit(f"no test has `{ONLY}` in its name: `make test` has the others")
     if group == "groups":

@@ -84,8 +84,8 @@ fn every_type_expiry_and_policy_comes_back_also_beside_live_data_and_when_repeat
     );
 }
 
-#[test]
-fn a_map_with_many_counters_is_replaced_and_deleted_at_once() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_map_with_many_counters_is_replaced_and_deleted_at_once() {
     let scratch = Scratch::new("backup-counters");
     let node = start(&scratch, "node", "2");
     let other = restore_over_many_counters(&node, &scratch);
@@ -380,8 +380,8 @@ fn values_that_no_write_can_create_are_kept_beside_their_keys_and_stay_in_the_li
     }
 }
 
-#[test]
-fn a_part_waits_for_its_client_longer_than_other_answers() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_part_waits_for_its_client_longer_than_other_answers() {
     let scratch = Scratch::new("backup-slow");
     let node = NodeProcess::start(scratch.path(), &["--shards=1", "--http-body-timeout-ms=1000"]).unwrap();
     let open = |path: &str| {
@@ -407,8 +407,8 @@ fn listed(root: &str) -> Vec<(String, bool)> {
     lines.map(|line| (line["folder"].as_str().expect("a name").into(), line["complete"] == true)).collect()
 }
 
-#[test]
-fn a_compressed_backup_is_small_and_restores_and_its_damage_is_found() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_compressed_backup_is_small_and_restores_and_its_damage_is_found() {
     let scratch = Scratch::new("backup-compressed");
     let (old, new) = (start(&scratch, "old", "1"), start(&scratch, "new", "2"));
     summary(import(&old, &scratch, "b", &framed(RECORDS), &[]));

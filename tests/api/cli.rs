@@ -165,8 +165,8 @@ fn node_with_many_keys(scratch: &Scratch) -> NodeProcess {
     node
 }
 
-#[test]
-fn ls_lists_the_keys_of_all_pages() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_ls_lists_the_keys_of_all_pages() {
     let scratch = Scratch::new("cli-ls");
     let node = node_with_many_keys(&scratch);
     let line = |number: u32| {
@@ -211,8 +211,8 @@ fn ls_prints_prefixes_and_values() {
     );
 }
 
-#[test]
-fn ls_succeeds_if_its_reader_stops_early() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_ls_succeeds_if_its_reader_stops_early() {
     let scratch = Scratch::new("cli-pipe");
     let node = node_with_many_keys(&scratch);
     let shell =

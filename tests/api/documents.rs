@@ -153,8 +153,8 @@ fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
     bench.post(other, &json!({ "ops": pushes }).to_string(), r#"{"changed":3}"#);
 }
 
-#[tokio::test]
-async fn large_and_small_documents_come_back_from_the_client_an_export_and_a_backup() {
+#[cfg_attr(not(debug_assertions), tokio::test)]
+async fn heavy_large_and_small_documents_come_back_from_the_client_an_export_and_a_backup() {
     let scratch = Scratch::new("json-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
     check_import_joins_fields(&new);

@@ -175,8 +175,8 @@ async fn the_client_waits_for_elements_and_reads_all_pages() {
     assert_eq!(feed.replace(&last.id, "late").await.unwrap_err().code(), Some(Code::ItemNotFound));
 }
 
-#[test]
-fn elements_come_back_from_an_export_and_from_a_backup() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_elements_come_back_from_an_export_and_from_a_backup() {
     let scratch = Scratch::new("elements-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
     for line in [
@@ -223,8 +223,8 @@ fn elements_come_back_from_an_export_and_from_a_backup() {
     }
 }
 
-#[test]
-fn the_command_line_finishes_a_trim_whose_steps_do_not_reach_their_level() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_the_command_line_finishes_a_trim_whose_steps_do_not_reach_their_level() {
     let scratch = Scratch::new("elements-unconfirmed");
     let cluster = Cluster::build(scratch.path()).nodes(2).links(0).options(&["--shards=1"]).start().unwrap();
     cluster.wait_healthy().unwrap();

@@ -378,8 +378,8 @@ fn a_map_is_read_in_pages() {
     assert_eq!((names, count), (vec!["all".to_string()], 1));
 }
 
-#[test]
-fn a_page_ends_early_after_large_fields() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_page_ends_early_after_large_fields() {
     let bench = Bench::new("map-bytes");
     let key = "/v1/kv/b/map";
     let large = "v".repeat(700 << 10);

@@ -21,8 +21,8 @@ async fn fill(client: &Client) -> (Vec<String>, Value) {
     (members, expected)
 }
 
-#[tokio::test]
-async fn large_sets_and_maps_are_read_whole() {
+#[cfg_attr(not(debug_assertions), tokio::test)]
+async fn heavy_large_sets_and_maps_are_read_whole() {
     let scratch = Scratch::new("large-values");
     let node = NodeProcess::start(scratch.path(), &[]).unwrap();
     let client = Client::connect([node.address().to_string()]).unwrap();

@@ -1,5 +1,7 @@
-//! The HTTP API, the command line and the Rust client, against the quick build. No test here asserts
-//! a time, or needs a program that a bare Debian lacks.
+//! The HTTP API, the command line and the Rust client, against the quick build. No test here
+//! asserts a time, or needs a program that a bare Debian lacks.
+
+#![cfg_attr(debug_assertions, allow(dead_code, reason = "only `make check` runs the `heavy_` tests"))]
 
 mod abuse;
 mod backup;

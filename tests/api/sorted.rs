@@ -100,8 +100,8 @@ async fn the_client_writes_scores_and_reads_all_pages() {
     assert_eq!(top.clear().await.unwrap().removed, 11_000);
 }
 
-#[test]
-fn sets_come_back_from_an_export_and_from_a_backup() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_sets_come_back_from_an_export_and_from_a_backup() {
     let scratch = Scratch::new("sorted-files");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
     assert_eq!(prints(&old, "score games/few ada 12.5 --ttl 1h"), r#"{"key":"games/few","value":12.5}"#);

@@ -70,7 +70,10 @@ fn redis_clients_of_three_regions_count_together_across_a_cut() -> Result<()> {
     cluster.heal(2)?;
     for client in &mut clients {
         let mut counts = || ["GET visits", "SCARD seen", "HLEN flags"].map(|command| client.say(command));
-        wait_until(|| counts() == ["15", "3", "3"], || "the regions have not merged their writes".into());
+        wait_until(
+            || counts() == [r#""15""#, "3", "3"],
+            || "the regions have not merged their writes".into(),
+        );
     }
     Ok(())
 }

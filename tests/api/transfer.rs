@@ -73,8 +73,8 @@ pub(crate) fn framed(records: &str) -> String {
     format!("{{\"meridian_export\":1}}\n{records}{{\"complete\":{}}}", records.lines().count())
 }
 
-#[test]
-fn every_type_is_the_same_after_import_and_export_also_when_repeated() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_every_type_is_the_same_after_import_and_export_also_when_repeated() {
     let scratch = Scratch::new("transfer");
     let node = NodeProcess::start(scratch.path(), &[]).expect("it starts");
     let mut records = String::new();

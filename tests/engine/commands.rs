@@ -128,8 +128,8 @@ fn a_large_reply_is_in_memory_once_and_is_freed_while_it_is_sent() {
     }
 }
 
-#[test]
-fn work_that_a_short_command_multiplies_counts_for_the_limits() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_work_that_a_short_command_multiplies_counts_for_the_limits() {
     let lab = &mut counted(1, config());
     let long = "x".repeat(900_000);
     let nested = format!(r#"{}"{long}"{}"#, "[".repeat(40), "]".repeat(40));

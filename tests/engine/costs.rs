@@ -48,8 +48,8 @@ type MakeLab = fn(usize) -> Lab;
 /// Returns a key and the n-th write to it.
 type MakeWrite<'a> = &'a dyn Fn(usize) -> (String, Write);
 
-#[test]
-fn a_write_costs_the_same_in_a_small_and_in_a_large_collection() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_write_costs_the_same_in_a_small_and_in_a_large_collection() {
     const FIELD: &str = "field-000005-between";
     let write = |write| write_of(write, None, None);
     let at = |name: &str, value| write(field(&format!("{FIELD}/{name}"), value));
@@ -102,8 +102,8 @@ fn a_write_costs_the_same_in_a_small_and_in_a_large_collection() {
     );
 }
 
-#[test]
-fn a_page_of_a_listing_costs_the_same_wherever_it_begins() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_page_of_a_listing_costs_the_same_wherever_it_begins() {
     const PAGE: usize = 100;
     for reverse in [false, true] {
         let mut costs = Vec::new();
@@ -181,8 +181,8 @@ fn large_removals() -> [Removal; 4] {
     ]
 }
 
-#[test]
-fn a_large_removal_is_one_small_delta_and_leaves_reads_and_writes_cheap() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_removal_is_one_small_delta_and_leaves_reads_and_writes_cheap() {
     const DELTA_BYTES_MAX: usize = 64;
     let is_cheap = |cost: Cost| cost.gets + cost.scans <= 24 && cost.rows_visited <= 24;
     let read = || Operation::Read(ReadRequest::default());
@@ -220,8 +220,8 @@ fn a_large_removal_is_one_small_delta_and_leaves_reads_and_writes_cheap() {
 
 // -- metadata on the disk ------------------------------------------------------------------------
 
-#[test]
-fn metadata_of_a_value_on_the_disk_is_small() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_metadata_of_a_value_on_the_disk_is_small() {
     const COUNT: usize = 1_000;
     /// The generation comes on top of each maximum. It is a time, so the test runs in 2026.
     const GENERATION_BYTES: f64 = 6.0;
@@ -282,8 +282,8 @@ fn a_deleted_key_leaves_only_the_spent_slots_of_its_counters() {
 
 // -- deltas on the wire --------------------------------------------------------------------------
 
-#[test]
-fn a_delta_takes_at_most_36_bytes_beyond_its_names_and_value() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_delta_takes_at_most_36_bytes_beyond_its_names_and_value() {
     const DELTAS: usize = 100;
     const OVERHEAD_BYTES_MAX: f64 = 36.0;
     let value = "v".repeat(100);

@@ -48,8 +48,8 @@ fn concurrent_edits_merge_as_documented() {
     }
 }
 
-#[test]
-fn a_command_on_one_field_costs_the_same_in_a_large_document() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_command_on_one_field_costs_the_same_in_a_large_document() {
     let commands =
         ["GET d $.f7", "SET d $.f7 2", "NUMINCRBY d $.f8 1", r#"MERGE d $ {"f9":{"a":1}}"#, "DEL d $.f3"];
     let [few, many] = [2_000, sized(20_000, 1_000_000)].map(|size| {
@@ -111,8 +111,8 @@ fn the_increments_of_one_node_have_a_limit_until_the_number_is_set_again() {
     assert_eq!(say(lab, 0, &format!("JSON.SET d $ 0; {increment}; JSON.GET d")), "9000000000000000000");
 }
 
-#[test]
-fn a_multi_cannot_search_a_large_array_again_and_again() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_multi_cannot_search_a_large_array_again_and_again() {
     let lab = &mut counted(1, config());
     say(lab, 0, &format!("JSON.SET d $ [{}1]", "0,".repeat(300_000)));
     assert_eq!(say(lab, 0, "JSON.DEL d $[-1]; JSON.SET d $[-1] 2; JSON.GET d $[299999]"), "[2]");
@@ -122,8 +122,8 @@ fn a_multi_cannot_search_a_large_array_again_and_again() {
     }
 }
 
-#[test]
-fn a_small_write_cannot_search_a_large_value_again_and_again() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_small_write_cannot_search_a_large_value_again_and_again() {
     let deep = format!("{}{}1{}", "[".repeat(30), "1,".repeat(250_000), "]".repeat(30));
     let text = format!(r#"{{"-1":"{}"}}"#, "x".repeat(900_000));
     for (value, count) in [(deep, 8), (text, 1_000)] {

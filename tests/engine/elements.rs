@@ -11,8 +11,8 @@ use meridian_tests::lab::{Lab, SHARD, add, config, node_id};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
-#[test]
-fn commands_take_a_few_more_reads_for_far_more_items_and_none_for_earlier_pops() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_commands_take_a_few_more_reads_for_far_more_items_and_none_for_earlier_pops() {
     let commands = [
         "LLEN l",
         "LPUSH l a",
@@ -40,8 +40,8 @@ fn commands_take_a_few_more_reads_for_far_more_items_and_none_for_earlier_pops()
     assert_logarithmic(&commands, &few, &many);
 }
 
-#[test]
-fn a_new_shard_orders_a_list_from_its_first_item_and_a_large_trim_costs_what_it_keeps() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_new_shard_orders_a_list_from_its_first_item_and_a_large_trim_costs_what_it_keeps() {
     let lab = &mut Lab::with(1, config());
     lab.name_members();
     lab.purge();
@@ -54,8 +54,8 @@ fn a_new_shard_orders_a_list_from_its_first_item_and_a_large_trim_costs_what_it_
     assert_eq!(say(lab, 0, "LRANGE l 0 -1"), "20997 20998 20999");
 }
 
-#[test]
-fn a_large_trim_undoes_nothing_that_another_node_does_at_the_same_time() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_trim_undoes_nothing_that_another_node_does_at_the_same_time() {
     let lab = &mut counted(2, config());
     fill(lab, "RPUSH l #; RPUSH gone #; XADD x #-1 f v", 0..21_000);
     lab.exchange_all();
@@ -79,8 +79,8 @@ fn a_large_trim_undoes_nothing_that_another_node_does_at_the_same_time() {
     all_say(lab, &replies);
 }
 
-#[test]
-fn a_pop_of_most_elements_is_one_write_and_takes_only_what_it_returns() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_pop_of_most_elements_is_one_write_and_takes_only_what_it_returns() {
     for (push, pop, from_front) in [
         ("RPUSH k #", "LPOP", true),
         ("RPUSH k #", "RPOP", false),
@@ -115,8 +115,8 @@ fn a_pop_of_most_elements_is_one_write_and_takes_only_what_it_returns() {
     }
 }
 
-#[test]
-fn large_trims_may_follow_each_other_before_their_rows_are_purged() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_large_trims_may_follow_each_other_before_their_rows_are_purged() {
     let lab = &mut counted(2, config());
     fill(lab, "RPUSH l #; XADD x #-1 f v", 0..3_000);
     say(lab, 0, "LTRIM l 1500 1501; LPUSH l front; RPUSH l back; XTRIM x MAXLEN 0");
@@ -141,8 +141,8 @@ fn large_trims_may_follow_each_other_before_their_rows_are_purged() {
     assert_eq!(lab.replica(0).range_tombstones().len(), 4);
 }
 
-#[test]
-fn a_sorted_set_that_keeps_more_than_4_mib_of_names_is_trimmed_member_by_member() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_sorted_set_that_keeps_more_than_4_mib_of_names_is_trimmed_member_by_member() {
     let lab = &mut counted(2, config());
     fill(lab, "ZADD z 0 #", 0..4_500);
     fill(lab, &format!("ZADD z 1 {}#", "m".repeat(1_000)), 0..4_250);
@@ -153,8 +153,8 @@ fn a_sorted_set_that_keeps_more_than_4_mib_of_names_is_trimmed_member_by_member(
     all_say(lab, &[("ZCARD z", "4250"), ("ZCOUNT z 1 1", "4250")]);
 }
 
-#[test]
-fn trims_that_wipe_merge_like_those_that_remove_elements_one_by_one() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_trims_that_wipe_merge_like_those_that_remove_elements_one_by_one() {
     let lines = [
         "RPUSH l # # # # # #",
         "LPUSH l # # #",
@@ -197,8 +197,8 @@ fn trims_that_wipe_merge_like_those_that_remove_elements_one_by_one() {
     assert!(wiped > 1_000, "{wiped}");
 }
 
-#[test]
-fn a_leaderboard_of_any_size_is_cut_to_its_best_and_larger_work_is_refused_before_it_begins() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_leaderboard_of_any_size_is_cut_to_its_best_and_larger_work_is_refused_before_it_begins() {
     let lab = &mut counted(1, config());
     for first in (0..100_250).step_by(250) {
         let members: String = (first..first + 250).map(|number| format!(" {number} m{number}")).collect();
@@ -213,8 +213,8 @@ fn a_leaderboard_of_any_size_is_cut_to_its_best_and_larger_work_is_refused_befor
     all_say(lab, &[("ZRANGE z 0 -1", "m100248 m100249"), ("ZSCORE z m7", "Null")]);
 }
 
-#[test]
-fn a_replaced_or_rebuilt_replica_has_the_order_of_a_list_as_soon_as_it_serves() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_replaced_or_rebuilt_replica_has_the_order_of_a_list_as_soon_as_it_serves() {
     // The replica pulls the deltas, gets the rows by a repair, or is emptied before that.
     for (repair_empty_min, is_damaged) in [(u64::MAX, false), (1, false), (1, true)] {
         let lab = &mut counted(2, Config { repair_empty_min, install_rows_max: 100, ..config() });
@@ -260,8 +260,8 @@ fn concurrent_additions_all_stay_and_two_nodes_may_pop_one_item() {
     assert!(say(lab, 1, "XRANGE x - + COUNT 1").ends_with("f v"), "the earlier entry comes first");
 }
 
-#[test]
-fn a_large_deletion_leaves_a_concurrent_push_and_an_expired_list_begins_empty() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_deletion_leaves_a_concurrent_push_and_an_expired_list_begins_empty() {
     let lab = &mut counted(2, config());
     settle(lab);
     lab.works = false;

@@ -234,8 +234,8 @@ fn a_busy_limiter_stays_small_while_a_holder_is_away() {
     nodes.reads("k", ["108", "108"]);
 }
 
-#[test]
-fn a_large_map_is_purged_in_parts_beside_its_next_life() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_map_is_purged_in_parts_beside_its_next_life() {
     let mut nodes = members(2, config());
     for part in 0..21 {
         let names: Vec<String> = (0..1_000).map(|number| format!("f{part}-{number}")).collect();

@@ -21,8 +21,8 @@ fn delivered(nodes: usize, count: usize) -> Lab {
     lab
 }
 
-#[test]
-fn commands_cost_little_more_with_many_pending_entries_and_a_large_trim_leaves_them() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_commands_cost_little_more_with_many_pending_entries_and_a_large_trim_leaves_them() {
     let lines = [
         "XADD s 9000000-1 f v; XREADGROUP GROUP g bob STREAMS s >",
         "XREADGROUP GROUP g bob STREAMS s 0",

@@ -76,8 +76,8 @@ fn held_by(nodes: &[usize], since: u64) -> Holders {
     Holders { nodes: nodes.iter().map(|at| node_id(*at)).collect(), half: 1, since, next: None }
 }
 
-#[test]
-fn a_shard_can_move_as_often_as_it_likes() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_shard_can_move_as_often_as_it_likes() {
     const MOVES: u64 = 1_000;
     let mut lab = Lab::with(2, Config { anchor_age_ms: 0, ..config() });
     let settle = |lab: &mut Lab, nodes: &[usize], since| {

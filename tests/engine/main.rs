@@ -1,5 +1,7 @@
 //! The engine, with nodes in memory.
 
+#![cfg_attr(debug_assertions, allow(dead_code, reason = "only `make check` runs the `heavy_` tests"))]
+
 mod bounded;
 mod commands;
 mod consistency;

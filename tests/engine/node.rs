@@ -278,8 +278,8 @@ fn a_running_copy_of_a_node_is_noticed_when_both_have_written() {
 
 // -- limits --------------------------------------------------------------------------------------
 
-#[test]
-fn nodes_can_start_as_often_as_they_like() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_nodes_can_start_as_often_as_they_like() {
     // 10,000 starts take some minutes, because each one reads the names of all earlier ones.
     let starts = env::var("MERIDIAN_STARTS").map_or(1_500, |starts| starts.parse().unwrap());
     let mut lab = Lab::with(2, Config { anchor_age_ms: 0, ..config() });
@@ -307,8 +307,8 @@ fn nodes_can_start_as_often_as_they_like() {
     assert_eq!([N1, N2].map(|at| lab.read(at, "run", None)), [(); 2].map(|()| (starts - 1).to_string()));
 }
 
-#[test]
-fn a_version_vector_lists_at_most_1024_origins_while_a_node_is_away() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_version_vector_lists_at_most_1024_origins_while_a_node_is_away() {
     let mut lab = Lab::new(2);
     lab.write(N2, "hits", increment(5));
     let late = lab.take_messages(N1);

@@ -252,8 +252,8 @@ fn a_silent_peer_does_not_delay_what_another_peer_has() {
     assert_eq!(vectors(&lab, N2), vectors(&lab, N3));
 }
 
-#[test]
-fn an_origin_that_does_not_fit_into_a_version_vector_does_not_delay_the_others() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_an_origin_that_does_not_fit_into_a_version_vector_does_not_delay_the_others() {
     let mut lab = Lab::with(3, Config { pull_bytes_max: 1, ..config() });
     for run in 0..ORIGINS_MAX as u64 - 2 {
         lab.restart(N1, OriginId(0x1000 + run)).unwrap();

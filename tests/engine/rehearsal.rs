@@ -119,8 +119,8 @@ proptest! {
     }
 }
 
-#[test]
-fn the_rehearsal_of_a_removal_in_parts_ends_although_no_part_takes_effect() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_the_rehearsal_of_a_removal_in_parts_ends_although_no_part_takes_effect() {
     let lab = &mut counted(1, config());
     fill(lab, "RPUSH l #; ZADD z # #", 0..8_000);
     for line in ["LPOP l 3500", "RPOP l 7000", "LTRIM l 3500 -1", "ZPOPMIN z 3500", "ZPOPMAX z 7000"] {

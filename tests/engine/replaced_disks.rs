@@ -69,8 +69,8 @@ fn run(mut lab: Lab, seed: u64) {
     assert!(has_moved, "seed {seed}: the move does not end");
 }
 
-#[test]
-fn a_ready_node_has_all_keys_that_it_serves_and_the_move_ends() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_ready_node_has_all_keys_that_it_serves_and_the_move_ends() {
     let mut lab = cluster_with(NODES, Config { pull_bytes_max: 500, move_bytes_per_s: 500, ..config() });
     lab.step_ms = 0;
     place(&mut lab, 0, held_by(&[0, 1]));

@@ -75,8 +75,8 @@ fn an_increment_that_two_nodes_took_counts_once() {
     }
 }
 
-#[test]
-fn increments_that_were_each_sent_to_two_nodes_under_faults_count_once() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_increments_that_were_each_sent_to_two_nodes_under_faults_count_once() {
     let increments: u32 = meridian_harness::sized(20_000, 100_000);
     // Short logs, so that nodes are also repaired.
     let mut lab = Lab::with(3, Config { log_keep_bytes: 0, log_bytes_max: 20_000, ..config() });

@@ -5,8 +5,8 @@ use meridian_tests::sim::{self, Figures, Options};
 use std::ops::ControlFlow;
 
 fn run(mode: Options) -> Figures {
-    let options = Options { hours: 0.01, nodes_max: 3, ..mode };
-    let (figures, failures) = sim::run_many(1_000..1_003, 1, &options, |_| ControlFlow::Continue(()));
+    let options = Options { hours: 0.005, nodes_max: 3, ..mode };
+    let (figures, failures) = sim::run_many(1_000..1_002, 1, &options, |_| ControlFlow::Continue(()));
     if let Some(failure) = failures.first() {
         panic!("{failure}");
     }

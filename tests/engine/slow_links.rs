@@ -120,8 +120,8 @@ fn catches_up(mbits: f64, shards: u16, values: usize, value_bytes: usize, config
     (sent * 100 / needed, took_ms * 100 / ideal_ms)
 }
 
-#[test]
-fn what_a_slow_link_carries_it_carries_once() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_what_a_slow_link_carries_it_carries_once() {
     for (mbits, shards, values, value_bytes) in [
         (2.0, 64, 512, 64 << 10),
         (3.5, 64, 512, 64 << 10),
@@ -142,8 +142,8 @@ fn what_a_repair_sends_over_a_slow_link_it_sends_about_once() {
     assert!(sent <= 130 && took <= 130, "{sent} % of what must be sent, {took} % of the time");
 }
 
-#[test]
-fn pulls_and_repairs_fill_a_long_link_within_their_window() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_pulls_and_repairs_fill_a_long_link_within_their_window() {
     for repair_empty_min in [u64::MAX, 1] {
         let shards = if repair_empty_min == 1 { 8 } else { 128 };
         let (mut lab, needed) = written(shards, 2_048, 4_000, Config { repair_empty_min, ..config() });

@@ -6,8 +6,8 @@ use meridian_core::storage::Space;
 use meridian_harness::sized;
 use meridian_tests::lab::config;
 
-#[test]
-fn commands_take_a_few_more_reads_for_far_more_members_and_none_for_earlier_pops() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_commands_take_a_few_more_reads_for_far_more_members_and_none_for_earlier_pops() {
     let commands = [
         "ZCARD z",
         "ZADD z 0.5 new",
@@ -35,8 +35,8 @@ fn commands_take_a_few_more_reads_for_far_more_members_and_none_for_earlier_pops
     assert_logarithmic(&commands, &few, &many);
 }
 
-#[test]
-fn a_large_deletion_leaves_concurrent_scores_and_no_page() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_deletion_leaves_concurrent_scores_and_no_page() {
     let lab = &mut counted(2, config());
     settle(lab);
     lab.works = false;

@@ -32,8 +32,8 @@ fn pulled_states(planted: Planted) -> Vec<String> {
     shown
 }
 
-#[test]
-fn a_full_peer_takes_both_halves_of_a_move_and_of_a_large_trim() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_full_peer_takes_both_halves_of_a_move_and_of_a_large_trim() {
     let lab = &mut counted(2, Config { shards: ShardCount::new(8).unwrap(), ..config() });
     fill(lab, "RPUSH l #", 0..21_000);
     lab.exchange_all();

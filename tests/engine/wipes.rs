@@ -43,8 +43,8 @@ pub(crate) fn settle(lab: &mut Lab) {
     assert!((0..lab.members.len()).all(|at| lab.root(at).is_some() && lab.root(at) == lab.root(0)));
 }
 
-#[test]
-fn small_commands_cost_the_same_after_100_000_members_and_removals() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_small_commands_cost_the_same_after_100_000_members_and_removals() {
     let commands = [
         "HSET h new 1",
         "HSET h new 2",
@@ -90,8 +90,8 @@ fn rows_from_before_the_first_count_are_counted_while_they_change() {
     assert_eq!(measure(lab, 0, "HLEN h; HLEN c; SCARD s; DBSIZE").1[2], 0, "the counts are used");
 }
 
-#[test]
-fn a_large_deletion_is_one_small_step_and_leaves_concurrent_writes() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_deletion_is_one_small_step_and_leaves_concurrent_writes() {
     let lab = &mut counted(2, config());
     fill(lab, "HINCRBY big # 100", 0..LARGE);
     lab.exchange_all();
@@ -114,8 +114,8 @@ fn a_large_deletion_is_one_small_step_and_leaves_concurrent_writes() {
     assert_eq!(lab.rows(1, Space::Cell).len(), 4, "two fields have a slot, and two a head");
 }
 
-#[test]
-fn a_large_key_that_has_expired_is_used_again_while_a_node_is_away() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_large_key_that_has_expired_is_used_again_while_a_node_is_away() {
     let lab = &mut counted(2, config());
     lab.step(0, Input::PeerDown(NodeId(2)));
     fill(lab, "SADD s #", 0..LARGE);

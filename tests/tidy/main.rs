@@ -3,6 +3,7 @@
 //!
 //! This is one file because the rules are short and share the code that reads files.
 
+mod heavy;
 mod imports;
 mod processes;
 mod methods;

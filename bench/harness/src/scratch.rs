@@ -34,7 +34,8 @@ impl Scratch {
     /// directory exists at the same time, so the test must not make a second one.
     ///
     /// # Panics
-    /// If the directory cannot be created, or the name of the test does not begin with `timed_quiet_`.
+    /// If the directory cannot be created, or the name of the test does not begin with
+    /// `timed_quiet_`.
     #[track_caller]
     pub fn alone(name: &str) -> Scratch {
         assert!(is_quiet(), "the name of a test that is alone must begin with `{QUIET}`");

@@ -1,7 +1,7 @@
 //! The commands of `meridian` that are clients of a node, or that start a cluster on this machine.
 //!
-//! They are a crate of their own because no node runs them, and a change to them compiles no part of
-//! the server again.
+//! They are a crate of their own because no node runs them, and a change to them compiles no part
+//! of the server again.
 
 use meridian_server::{auth, config, disk, elements, http, identity, line, saved_stream};
 

@@ -4,8 +4,8 @@ use super::setup::{Store, keyed, transaction};
 use meridian_harness::{conditions, raise_file_limit};
 use serde_json::json;
 
-#[test]
-fn a_full_store_takes_deletes_and_takes_and_forgets_old_history_and_answers() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_full_store_takes_deletes_and_takes_and_forgets_old_history_and_answers() {
     let store = Store::new("strong-full", &[]);
     let lease = store.lease("1h");
     store.expect(200, r#"POST ~/q {"op":"push","value":1}"#);
@@ -65,8 +65,8 @@ fn a_lease_has_a_thousand_keys_and_items() {
     assert_eq!(store.expect(200, "GET ~").json()["keys"].as_array().map(Vec::len), Some(1));
 }
 
-#[test]
-fn requests_beyond_those_that_may_wait_are_refused_until_clients_leave() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_requests_beyond_those_that_may_wait_are_refused_until_clients_leave() {
     raise_file_limit().unwrap();
     let store = Store::new("strong-waiting", &[]);
     let waiting: Vec<_> =

@@ -61,8 +61,8 @@ fn a_watch_has_every_change_in_order_and_resumes_at_a_revision() {
     store.refuses(&format!("410 cursor_too_old GET /v1/watch/strong.b?since={}", last + 1));
 }
 
-#[test]
-fn a_watcher_that_does_not_read_for_a_while_misses_nothing() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_watcher_that_does_not_read_for_a_while_misses_nothing() {
     let store = Store::new("strong-slow-watch", &["--http-connections-max=10"]);
     let value = "x".repeat(700_000);
     let put = |key| etag(&store.expect(204, &format!("PUT ~/{key}?timeout=30s {value}")));
