@@ -70,6 +70,7 @@ pub mod coordinator;
 pub mod health;
 pub mod bootstrap;
 pub mod room;
+pub mod homes;
 pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------

@@ -26,10 +26,10 @@ pub use parse::VALUE_BYTES_LIMIT;
 pub use sources::{of_environment, unknown_variables};
 
 use crate::peers::CongestionControl;
-use crate::service::HomeScope;
 use clap::{Arg, ArgMatches, Command};
 use given::Given;
 use meridian_api::cluster::Role;
+use meridian_core::homes::HomeScope;
 use meridian_core::name::ShardCount;
 use options::{OPTIONS, OptionSpec};
 use sources::{CONFIG, file_path, from_command_line, from_variables, read_file, unknown, variables};

@@ -1,10 +1,10 @@
 //! Parsers for the plain forms of values. They return `None` if the option does not accept one.
 
 use crate::identity::label;
-use crate::service::HomeScope;
 use hyper::http::uri::Authority;
 use meridian_api::ttl;
 use meridian_core::expiry::TTL_MS_MAX;
+use meridian_core::homes::HomeScope;
 use meridian_core::name::ShardCount;
 use std::path::PathBuf;
 use std::str::FromStr;

@@ -2,10 +2,11 @@
 //! acts on it.
 
 use super::frame;
-use super::presence::{Fitness, Presence, Settlement};
+use super::presence::{Presence, Settlement};
 use super::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::codec::Encode as _;
+use meridian_core::homes::Fitness;
 use meridian_core::id::NodeId;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;

@@ -2,9 +2,10 @@
 
 use super::call::CallStream;
 use super::link;
-use super::presence::{Fitness, Presence, ReachedNode, Settlement};
+use super::presence::{Presence, Settlement};
 use super::vectors::Vectors;
 use super::{Peers, announce, detour};
+use meridian_core::homes::{Fitness, ReachedNode};
 use meridian_core::id::NodeId;
 use std::mem;
 use std::time::Duration;

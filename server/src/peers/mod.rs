@@ -63,7 +63,7 @@ pub use dial::NO_ANSWER;
 pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
 pub use members::{Member, core_role};
-pub use presence::{Fitness, ReachedNode, Settlement};
+pub use presence::Settlement;
 pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 pub use vectors::Vectors;

@@ -1,26 +1,9 @@
 //! The state that a data node tells its peers so that all choose the same homes for Redis commands.
 
 use meridian_core::codec::{self, DecodeError, Encode, Reader};
+use meridian_core::homes::{Fitness, ReachedNode};
 use meridian_core::id::NodeId;
 use tokio::sync::{Notify, watch};
-
-/// The fitness of a data node to be a home. The fittest node of a region is its home.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fitness {
-    /// The node runs no commands: it is not ready, or it stops.
-    #[default]
-    Off,
-    /// The node lacks writes of another one, and its disk is too full to take them.
-    Stuck,
-    /// The node has not caught up with the home.
-    Behind,
-    /// The node has lost most nodes of its region, and has not caught up with them since.
-    Minority,
-    /// The node is current, but its disk is slow.
-    Slow,
-    /// The node has caught up, and reaches most nodes of its region.
-    Current,
-}
 
 /// The announcement of a data node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,18 +13,6 @@ pub(super) struct Presence {
     pub(super) is_catching_up: bool,
     /// The connected data nodes, with the fitness that each has announced.
     pub(super) neighbours: Vec<(NodeId, Fitness)>,
-}
-
-/// A data node that is connected to this node, or to a connected data node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReachedNode {
-    /// Id of the node.
-    pub id: NodeId,
-    /// The fitness that it has announced.
-    pub fitness: Fitness,
-    /// Time of the monotonic clock at which it connected, in milliseconds; `None` if it is not
-    /// connected.
-    pub since_ms: Option<u64>,
 }
 
 /// The knowledge on which a node acts, once it runs no job that it began with older knowledge.
@@ -63,25 +34,6 @@ pub(super) struct HomeSignals {
     pub(super) settlement: watch::Sender<Option<Settlement>>,
     /// Notified when the choice of homes may be outdated.
     pub(super) news: Notify,
-}
-
-impl Fitness {
-    /// Returns the fitness that the node would have with a fast disk: how complete its data is.
-    pub fn of_data(self) -> Fitness {
-        if self == Fitness::Slow { Fitness::Current } else { self }
-    }
-
-    pub(super) fn from_byte(byte: u8) -> Result<Fitness, DecodeError> {
-        let all = [
-            Fitness::Off,
-            Fitness::Stuck,
-            Fitness::Behind,
-            Fitness::Minority,
-            Fitness::Slow,
-            Fitness::Current,
-        ];
-        all.get(usize::from(byte)).copied().ok_or(DecodeError::Tag { what: "fitness", tag: byte })
-    }
 }
 
 impl Settlement {

@@ -13,7 +13,7 @@
 //!
 //! The modules are listed in reading order: each uses only those above it. There are two
 //! exceptions: `forward::peer` passes the calls of other nodes to all of them, and `state` and
-//! `forward` use the queues and caches in `watch` and `jobs`.
+//! `forward` use the queues and caches in `watch` and `homes`.
 
 pub(crate) mod error;
 pub(crate) mod reply;
@@ -40,10 +40,11 @@ mod large_map;
 pub(crate) mod deletion;
 pub(crate) mod backup;
 mod databases;
+mod homes;
 pub(crate) mod jobs;
 pub(crate) mod waiter;
 pub(crate) mod admin;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;
 
-pub use state::{HomeScope, Service, ServiceLimits, State};
+pub use state::{Service, ServiceLimits, State};

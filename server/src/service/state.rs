@@ -1,7 +1,7 @@
 //! The state that all calls share, and what it says about the data that this node serves.
 
 use super::error::ServiceError;
-use super::jobs::view::Homes;
+use super::homes::view::Homes;
 use super::pop_gate::PopGate;
 use super::request::ShardSet;
 use super::waiting_jobs::WaitingJobs;
@@ -17,6 +17,7 @@ use crate::node::replies::ReplyQueue;
 use crate::peers::{DataNode, NameClaim, Peers};
 use crate::token::Tokens;
 use meridian_api::error::Code;
+use meridian_core::homes::HomeScope;
 use meridian_core::id::ShardId;
 use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::placement_name::PlacementName;
@@ -285,17 +286,6 @@ impl ServiceLimits {
     pub(crate) fn lasting_max(&self) -> usize {
         self.connections_max - self.connections_max / 10
     }
-}
-
-/// The nodes that share a home: the node that runs the commands of their Redis clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HomeScope {
-    /// A node that holds the data is its own home.
-    Node,
-    /// Each region has a home.
-    Region,
-    /// All regions have one home.
-    Cluster,
 }
 
 /// State of the node.

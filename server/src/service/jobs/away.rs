@@ -1,11 +1,9 @@
 //! Sending a job to its home, or its parts to theirs.
 
 use super::here::first_shard;
-use super::ranking;
 use super::refused::{fail_units, must_return};
 use super::written::WrittenShards;
 use crate::node::clock;
-use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
 use crate::service::forward::bundle::JOB_BYTES_MAX;
 use crate::service::forward::frames::PeerCall;
@@ -13,9 +11,10 @@ use crate::service::forward::remote::{Attempt, call_frame};
 use crate::service::forward::wire::{self, Wire};
 use crate::service::reply::JobReply;
 use crate::service::request::{CallOptions, HomeCall, JobCall, PopId};
-use crate::service::state::{HomeScope, Service};
+use crate::service::state::Service;
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
+use meridian_core::homes::{HomeScope, ReachedNode, holders};
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::name::Bucket;
 use meridian_redis::division::Divider;
@@ -272,7 +271,7 @@ impl Service {
             let next = numbers.len();
             *numbers.entry(holders).or_insert(next)
         };
-        let mut parts_of_shards: Vec<usize> = ranking::holders(&map, self.shards).map(&mut number).collect();
+        let mut parts_of_shards: Vec<usize> = holders(&map, self.shards).map(&mut number).collect();
         parts_of_shards.resize(self.shards.get().into(), 0);
         let divider = Divider { shards: self.shards, nodes: &parts_of_shards, terms: &job.terms };
         let (parts, merger) = divider.divide(mem::take(&mut job.units));

@@ -1,13 +1,12 @@
 //! Running a job on this node.
 
-use super::view::Duties;
 use crate::disk::rocks;
 use crate::node::clock;
 use crate::node::handle::RequestError;
 use crate::node::jobs::Stepped;
 use crate::node::published::Published;
-use crate::peers::ReachedNode;
 use crate::service::error::ServiceError;
+use crate::service::homes::view::Duties;
 use crate::service::local::{self, ANSWER_TIME_MAX};
 use crate::service::queues::OwnTenure;
 use crate::service::reply::JobReply;
@@ -15,6 +14,7 @@ use crate::service::request::JobCall;
 use crate::service::state::Service;
 use meridian_api::error::Code;
 use meridian_core::expiry::ClusterTime;
+use meridian_core::homes::ReachedNode;
 use meridian_core::id::ShardId;
 use meridian_core::name::ShardCount;
 use meridian_core::types::{Failure, Refusal};

@@ -9,12 +9,7 @@
 //! applied is never sent again.
 
 mod frames;
-mod popped;
-pub(super) mod view;
 mod written;
-mod ranking;
-mod handover;
-mod homes;
 mod here;
 mod refused;
 mod away;

@@ -18,7 +18,7 @@ const ENTRY_BYTES: usize = 128;
 
 /// The replies that this node has sent lately.
 #[derive(Default)]
-pub(super) struct PoppedReplies(Mutex<KeptReplies>);
+pub(in crate::service) struct PoppedReplies(Mutex<KeptReplies>);
 
 #[derive(Default)]
 struct KeptReplies {
@@ -30,7 +30,7 @@ struct KeptReplies {
 
 impl PoppedReplies {
     /// Keeps a reply, and forgets old ones.
-    pub(super) fn keep(&self, id: PopId, reply: &JobReply, now_ms: u64) {
+    pub(in crate::service) fn keep(&self, id: PopId, reply: &JobReply, now_ms: u64) {
         let bytes = ENTRY_BYTES + reply.replies.iter().map(Reply::footprint).sum::<usize>();
         if bytes > BYTES_MAX / 2 {
             return;
@@ -43,12 +43,12 @@ impl PoppedReplies {
     }
 
     /// Returns a reply, if its job has ended here and it is still kept.
-    pub(super) fn get(&self, id: PopId) -> Option<JobReply> {
+    pub(in crate::service) fn get(&self, id: PopId) -> Option<JobReply> {
         self.lock().by_id.get(&id).cloned()
     }
 
     /// Frees the replies for which no node will ask any more.
-    pub(super) fn forget_old(&self, now_ms: u64) {
+    pub(in crate::service) fn forget_old(&self, now_ms: u64) {
         self.lock().forget_old(now_ms);
     }
 

@@ -1,9 +1,9 @@
 //! The waits with which the role of a home moves: for the jobs of other nodes, and for writes.
 
-use super::ranking::Ranking;
-use crate::peers::{Fitness, ReachedNode, Vectors};
+use crate::peers::Vectors;
 use crate::service::state::Service;
 use futures_util::future::join_all;
+use meridian_core::homes::{Fitness, HomeRanking, ReachedNode, Takeover};
 use meridian_core::id::{NodeId, ShardId};
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeSet;
@@ -29,45 +29,9 @@ const RECONNECTION_TIME: Duration = Duration::from_millis(250);
 /// Time between two checks whether writes have arrived, and between two questions to a node.
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// The reason why a home waits before it runs jobs. The later one includes the earlier one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Takeover {
-    /// This node has been the home of most nodes, and another one has joined them.
-    Reunion,
-    /// Another node may have been the home.
-    Succession,
-}
-
-impl Takeover {
-    /// Returns the takeover that a change of the facts demands of a home.
-    pub(super) fn needed(
-        now: &Ranking,
-        earlier: &Ranking,
-        fitness: Fitness,
-        is_new_home: bool,
-    ) -> Option<Takeover> {
-        let fitness = fitness.of_data();
-        let may_have_served = |rival: &&ReachedNode| match rival.fitness {
-            Fitness::Off => fitness < Fitness::Current,
-            theirs => theirs >= fitness.min(Fitness::Minority),
-        };
-        // A lost node is still reached through the others, until they lose it too.
-        let is_known = |rival: &ReachedNode| {
-            let is_same = |old: &ReachedNode| rival.since_ms.is_none() || rival.since_ms == old.since_ms;
-            earlier.rivals().any(|old| old.id == rival.id && old.fitness >= rival.fitness && is_same(old))
-        };
-        let has_new_rival = !now.rivals().filter(may_have_served).all(is_known);
-        if is_new_home || has_new_rival && fitness < Fitness::Current {
-            Some(Takeover::Succession)
-        } else {
-            has_new_rival.then_some(Takeover::Reunion)
-        }
-    }
-}
-
 impl Service {
     /// Waits until no other node runs the jobs of this node, and this node has their writes.
-    pub(super) async fn take_over(&self, ranking: &Ranking, fitness: Fitness, kind: Takeover) {
+    pub(super) async fn take_over(&self, ranking: &HomeRanking, fitness: Fitness, kind: Takeover) {
         let asked = ranking.predecessors().map(async |rival| {
             if rival.fitness == Fitness::Off {
                 // Its disk may hang.
@@ -96,7 +60,7 @@ impl Service {
     }
 
     /// Waits until this node lacks only the newest writes of the homes, however long that takes.
-    pub(super) async fn catch_up_with_homes(&self, ranking: &Ranking) {
+    pub(super) async fn catch_up_with_homes(&self, ranking: &HomeRanking) {
         let homes = self.homes.routes.load().homes();
         loop {
             let asked = ranking.rivals().filter(|rival| homes.contains(&rival.id));

@@ -2,43 +2,60 @@
 //! holders alike, by their fitness and then by a hash. One home for the whole cluster follows the
 //! order of leaders before the hash.
 
+use super::fitness::{Fitness, ReachedNode};
 use super::view::HomeView;
-use crate::peers::{Fitness, ReachedNode};
-use crate::service::state::HomeScope;
-use meridian_core::coordinator::{ClusterMap, Role};
-use meridian_core::id::{NodeId, ShardId};
-use meridian_core::name::ShardCount;
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use crate::coordinator::{ClusterMap, Role};
+use crate::id::{NodeId, ShardId};
+use crate::name::ShardCount;
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// The nodes that share a home: the node that runs the commands of their Redis clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HomeScope {
+    /// A node that holds the data is its own home.
+    Node,
+    /// Each region has a home.
+    Region,
+    /// All regions have one home.
+    Cluster,
+}
 
 /// The facts from which a node chooses homes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Ranking {
-    pub(super) own: NodeId,
-    pub(super) region: String,
-    pub(super) scope: HomeScope,
-    pub(super) shards: ShardCount,
-    pub(super) map: Arc<ClusterMap>,
+pub struct HomeRanking {
+    /// The id of this node.
+    pub own: NodeId,
+    /// The region of this node.
+    pub region: String,
+    /// The nodes that share a home.
+    pub scope: HomeScope,
+    /// The number of shards.
+    pub shards: ShardCount,
+    /// The cluster map of this node.
+    pub map: Arc<ClusterMap>,
     /// The other data nodes.
-    pub(super) reached: Vec<ReachedNode>,
+    pub reached: Vec<ReachedNode>,
     /// The regions of the connected data nodes, the nearest first.
-    pub(super) regions: Vec<String>,
+    pub regions: Vec<String>,
     /// True if this node answers calls from its own data.
-    pub(super) is_ready: bool,
+    pub is_ready: bool,
     /// True if the disk takes the writes of other nodes.
-    pub(super) has_room: bool,
+    pub has_room: bool,
     /// True if it does not, and this node has lacked writes of a rival for a while.
-    pub(super) is_stuck: bool,
+    pub is_stuck: bool,
     /// True if the syncs of the disk were slow lately, or if it has been full for a while.
-    pub(super) has_poor_disk: bool,
+    pub has_poor_disk: bool,
 }
 
-impl Ranking {
+impl HomeRanking {
     /// Returns the fitness of this node before it catches up, from the one that it had. A node
     /// with a full disk falls behind, unless it is a home: that has the writes of its clients.
-    pub(super) fn fitness(&self, before: Fitness, was_home: bool) -> Fitness {
+    pub fn fitness(&self, before: Fitness, was_home: bool) -> Fitness {
         match before {
             _ if !self.is_ready => Fitness::Off,
             _ if self.is_stuck && (!was_home || before <= Fitness::Behind) => Fitness::Stuck,
@@ -48,7 +65,7 @@ impl Ranking {
     }
 
     /// Returns the fitness of this node once it has caught up. The others rank only members.
-    pub(super) fn fitness_max(&self) -> Fitness {
+    pub fn fitness_max(&self) -> Fitness {
         if !self.map.members.contains_key(&self.own) {
             Fitness::Behind
         } else if 2 * self.rivals().count() < self.rival_count() {
@@ -61,30 +78,30 @@ impl Ranking {
     }
 
     /// True if some rivals are not reached, and none of the others has caught up.
-    pub(super) fn may_miss_home(&self) -> bool {
+    pub fn may_miss_home(&self) -> bool {
         self.rivals().count() < self.rival_count()
             && self.rivals().all(|rival| rival.fitness <= Fitness::Behind)
     }
 
     /// True if another node would take the role of this one, if its disk were poor.
-    pub(super) fn has_deputy(&self) -> bool {
+    pub fn has_deputy(&self) -> bool {
         self.scope != HomeScope::Node && self.rivals().any(|rival| rival.fitness == Fitness::Current)
     }
 
     /// Returns the reached nodes with which this node shares a home.
-    pub(super) fn rivals(&self) -> impl Iterator<Item = &ReachedNode> {
+    pub fn rivals(&self) -> impl Iterator<Item = &ReachedNode> {
         self.reached.iter().filter(|node| self.is_rival(node.id))
     }
 
     /// Returns the reached nodes that may have been the home: the rivals, and removed nodes. Those
     /// are off as soon as they know of their removal.
-    pub(super) fn predecessors(&self) -> impl Iterator<Item = ReachedNode> {
+    pub fn predecessors(&self) -> impl Iterator<Item = ReachedNode> {
         let removed = self.reached.iter().filter(|node| self.map.removed.contains_key(&node.id));
         self.rivals().copied().chain(removed.map(|node| ReachedNode { fitness: Fitness::Off, ..*node }))
     }
 
     /// Returns the homes, if this node has this fitness.
-    pub(super) fn view(&self, fitness: Fitness) -> HomeView {
+    pub fn view(&self, fitness: Fitness) -> HomeView {
         let mut nodes = self.reached.clone();
         nodes.retain(|node| self.map.members.contains_key(&node.id));
         nodes.push(ReachedNode { id: self.own, fitness, since_ms: None });
@@ -144,6 +161,6 @@ impl Ranking {
 }
 
 /// Returns the holders of each shard but the system shard; nothing until the shards are placed.
-pub(super) fn holders(map: &ClusterMap, shards: ShardCount) -> impl Iterator<Item = &BTreeSet<NodeId>> {
+pub fn holders(map: &ClusterMap, shards: ShardCount) -> impl Iterator<Item = &BTreeSet<NodeId>> {
     (0..shards.get()).map_while(|shard| map.holders(ShardId(shard))).map(|holders| &holders.nodes)
 }

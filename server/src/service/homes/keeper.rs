@@ -8,14 +8,13 @@
 //! its fitness, and until it has their writes. Two nodes that know each other's fitness agree on
 //! the home, so they never both run jobs.
 
-use super::handover::Takeover;
-use super::ranking::Ranking;
-use super::view::{Duties, HomeView};
+use super::view::Duties;
 use crate::node::clock;
-use crate::peers::{Fitness, PEER_SILENCE_MAX, Settlement};
+use crate::peers::{PEER_SILENCE_MAX, Settlement};
 use crate::service::local;
 use crate::service::state::Service;
 use futures_util::future::join;
+use meridian_core::homes::{Fitness, HomeRanking, HomeView, Takeover};
 use meridian_core::id::{NodeId, ShardId};
 use std::convert::Infallible;
 use std::future::pending;
@@ -102,7 +101,7 @@ impl Service {
     }
 
     /// Chooses the homes anew, and publishes the choice.
-    fn choose(&self, keeper: &mut Keeper, ranking: &Ranking, earlier: &Ranking) {
+    fn choose(&self, keeper: &mut Keeper, ranking: &HomeRanking, earlier: &HomeRanking) {
         let before = self.homes.routes.load_full();
         let fitness = ranking.fitness(keeper.fitness, before.has_duty(ranking.own));
         let view = ranking.view(fitness);
@@ -131,7 +130,7 @@ impl Service {
     }
 
     /// Announces a fitness until the facts differ from the `known` ones. Returns the new facts.
-    async fn next_ranking(&self, known: Option<&Ranking>, fitness: Fitness) -> Ranking {
+    async fn next_ranking(&self, known: Option<&HomeRanking>, fitness: Fitness) -> HomeRanking {
         loop {
             self.peers.announce(fitness);
             self.homes.popped.forget_old(clock::mono_ms());
@@ -142,7 +141,7 @@ impl Service {
         }
     }
 
-    fn ranking(&self) -> Option<Ranking> {
+    fn ranking(&self) -> Option<HomeRanking> {
         let map = self.node.membership().map()?;
         let is_ready = !self.forwards() && self.check_ready().is_ok();
         let mut regions = Vec::new();
@@ -154,7 +153,7 @@ impl Service {
                 }
             }
         }
-        let mut ranking = Ranking {
+        let mut ranking = HomeRanking {
             own: self.peers.own(),
             region: self.state.region.clone(),
             scope: self.state.home_scope,
@@ -186,7 +185,7 @@ impl Service {
     /// Tells the peers that ask when the jobs with older views have ended.
     async fn settle_homes(
         &self,
-        ranking: &Ranking,
+        ranking: &HomeRanking,
         fitness: Fitness,
         old_routes: &[Weak<HomeView>],
         old_duties: &[Weak<Duties>],
@@ -207,7 +206,7 @@ impl Service {
     async fn advance(
         &self,
         started: Instant,
-        ranking: &Ranking,
+        ranking: &HomeRanking,
         fitness: &mut Fitness,
         takeover: &mut Option<Takeover>,
     ) {
