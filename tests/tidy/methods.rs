@@ -1,4 +1,4 @@
-//! The number of functions that can reach all state of core's `Node`.
+//! The number of functions that can reach all state of core's `Node`, or of the server's `Service`.
 //!
 //! These count: its methods, the methods of a struct that holds it, and functions that take either
 //! one. Tests do not count.
@@ -8,6 +8,8 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// Maximum number of such functions. A new mechanism is a struct that owns its state.
 const METHODS_MAX: usize = 200;
+/// Maximum number of methods of `Service`, and of functions that take it. Lower it when it falls.
+const SERVICE_METHODS_MAX: usize = 287;
 
 #[test]
 fn node_has_at_most_200_methods() {
@@ -19,6 +21,19 @@ fn node_has_at_most_200_methods() {
         None,
         "`Node` has more than {METHODS_MAX} methods: give a part its own struct"
     );
+}
+
+#[test]
+fn service_gets_no_more_methods() {
+    let texts: Vec<String> = crate::rust_files("server/src").iter().map(crate::read).collect();
+    let mut items = Vec::new();
+    read_items(texts.join("\n").parse().expect("the code is Rust"), &[], &mut items);
+    // Every connection and request holds the service, so only functions that name it count.
+    items.retain(|item| item.is_function && item.words.iter().any(|word| word == "Service"));
+    let found: Vec<_> = items.iter().map(|item| item.name.as_str()).collect();
+    assert!(found.contains(&"take_over"), "the methods of `Service` were found");
+    let count = found.len();
+    assert!(count <= SERVICE_METHODS_MAX, "{count} functions reach `Service`: give a part its own struct");
 }
 
 #[test]

@@ -193,7 +193,7 @@ impl ClusterCommand {
 
 impl ClusterMap {
     /// Returns the map of a new cluster with one member.
-    pub(super) fn founded(lineage: Lineage, node: NodeId, member: ClusterMember) -> ClusterMap {
+    pub(crate) fn founded(lineage: Lineage, node: NodeId, member: ClusterMember) -> ClusterMap {
         let members = BTreeMap::from([(node, ClusterMember { is_voter: true, joined: 1, ..member })]);
         ClusterMap {
             lineage,

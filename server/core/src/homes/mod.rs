@@ -5,6 +5,8 @@ mod fitness;
 mod view;
 mod ranking;
 mod takeover;
+#[cfg(test)]
+mod tests;
 
 pub use fitness::{Fitness, ReachedNode};
 pub use ranking::{HomeRanking, HomeScope, holders};
