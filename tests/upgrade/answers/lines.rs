@@ -29,7 +29,7 @@ pub(super) fn of_http(request: &str, answer: &Answer) -> Vec<Line> {
         "GET /metrics" => lines.extend(metrics(&answer.text())),
         // The rest of the document is prose, or follows from the answers.
         "GET /openapi.json" => {
-            lines.extend(operations(&answer.json()).iter().map(|it| Line::new(it, &"exists")))
+            lines.extend(operations(&answer.json()).iter().map(|it| Line::new(it, &"exists")));
         }
         _ => match str::from_utf8(&answer.body) {
             Ok(text) => add_text(&mut lines, "body", text),
