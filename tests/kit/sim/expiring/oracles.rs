@@ -95,7 +95,7 @@ impl KeyLedger {
                 let others = self.concurrent(index);
                 entry.is_late || self.deletions(others) != 0 || self.each(others).any(|other| other.evicts)
             };
-            // Before the switch a disable writes `false`, which survives a deletion.
+            // A disable that has met a deletion is excused, as `docs/testing.md` says.
             let disables = entry.write.dots.is_some() && self.items.disables(entry.write.intent);
             // A DELETE leaves the increments whose totals its context lacks, like concurrent ones.
             let leaves_it = |other: &LedgerEntry| {
