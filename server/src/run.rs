@@ -32,7 +32,7 @@ use crate::token::Tokens;
 use anyhow::Context as _;
 use certificates::Certificates;
 use meridian_api::cluster::Role;
-use meridian_core::id::{NodeId, OriginId};
+use meridian_core::base::id::{NodeId, OriginId};
 use meridian_core::node::{self, Input, Node};
 use meridian_core::rows::Origins;
 use meridian_core::storage::StorageError;

@@ -18,12 +18,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_api::session::Session;
-use meridian_core::codec::{self, Encode as _, Reader};
+use meridian_core::base::codec::{self, Encode as _, Reader};
+use meridian_core::base::name::{Bucket, Key};
+use meridian_core::base::path::Path;
 use meridian_core::context::Context;
 use meridian_core::feed::Selection;
 use meridian_core::listing::Position;
-use meridian_core::name::{Bucket, Key};
-use meridian_core::path::Path;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 
@@ -261,9 +261,9 @@ mod decoders {
     use super::*;
     use crate::decoder::Decoder;
     use meridian_api::session::DeltaName;
+    use meridian_core::base::id::{Dot, OriginId};
     use meridian_core::cell::{RunningTotal, SlotId, SlotSeen};
     use meridian_core::context::Seen;
-    use meridian_core::id::{Dot, OriginId};
     use std::str::FromStr as _;
 
     pub(crate) const DECODERS: [Decoder; 3] = [
@@ -379,9 +379,9 @@ mod decoders {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::base::id::{Dot, OriginId};
+    use meridian_core::base::path::Field;
     use meridian_core::context::Seen;
-    use meridian_core::id::{Dot, OriginId};
-    use meridian_core::path::Field;
 
     fn names(bucket: &str, key: &str) -> (Bucket, Key) {
         (Bucket::new(bucket).expect("a bucket"), Key::new(key.as_bytes()).expect("a key"))

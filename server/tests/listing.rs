@@ -1,10 +1,10 @@
 //! The cost of a listing's page among a million keys in RocksDB. The test counts reads and
 //! RocksDB's own operations, and never depends on time. With `--nocapture` it also prints the time.
 
-use meridian_core::expiry::ClusterTime;
-use meridian_core::id::{OriginId, RequestId};
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::id::{OriginId, RequestId};
+use meridian_core::base::name::{Key, ShardCount};
 use meridian_core::listing::{self, Position, Query, Replicas};
-use meridian_core::name::{Key, ShardCount};
 use meridian_core::node::{Config, Input, Node, Now, Request};
 use meridian_core::range_tombstones::RangeTombstones;
 use meridian_core::storage::{Batch, Look, Read, Space, Storage, StorageError, Visit};

@@ -1,12 +1,12 @@
 //! The migration of a database of format 4, with a crash after each of its batches.
 
+use meridian_core::base::id::OriginId;
+use meridian_core::base::name::ShardCount;
+use meridian_core::base::version::FORMAT;
 use meridian_core::coordinator::CoordinatorConfig;
-use meridian_core::id::OriginId;
 use meridian_core::migration::Migration;
-use meridian_core::name::ShardCount;
 use meridian_core::node::{Config, Node, OpenError};
 use meridian_core::storage::{Batch, MemStorage, Read as _, Space, Storage as _};
-use meridian_core::version::FORMAT;
 use meridian_server::disk::rocks::Rocks;
 use meridian_tests::released;
 use std::ops::ControlFlow;

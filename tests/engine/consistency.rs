@@ -11,9 +11,9 @@
 //!
 //! This is one file because it follows one page. The last test checks that the order is the same.
 
+use meridian_core::base::codec::Encode;
+use meridian_core::base::id::{OriginId, RequestId};
 use meridian_core::cell::Type;
-use meridian_core::codec::Encode;
-use meridian_core::id::{OriginId, RequestId};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Now, OpenError, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;

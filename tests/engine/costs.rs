@@ -4,16 +4,16 @@
 //!
 //! This is one file because all limits are measured on the same counting disk.
 
+use meridian_core::base::codec::Encode;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::id::{Dot, NodeId, RequestId};
+use meridian_core::base::path::Path;
 use meridian_core::cell::{Head, Sibling, Slot, Type};
-use meridian_core::codec::Encode;
 use meridian_core::delta::{Delta, Effect};
 use meridian_core::delta_log::Rest;
-use meridian_core::expiry::ClusterTime;
-use meridian_core::id::{Dot, NodeId, RequestId};
 use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Now, Operation, Output, Reply, Request};
-use meridian_core::path::Path;
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::storage::{

@@ -1,13 +1,13 @@
 //! The buckets `redis-N` as requests, listings and dumps see them, and names that are not text.
 
+use meridian_core::base::expiry::{ClusterTime, Ttl};
+use meridian_core::base::id::{RequestId, ShardId};
+use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::name::{Bucket, Key, Member};
+use meridian_core::base::path::Field;
 use meridian_core::cell::Type;
-use meridian_core::expiry::{ClusterTime, Ttl};
-use meridian_core::id::{RequestId, ShardId};
-use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::listing::{self, ListedValue};
-use meridian_core::name::{Bucket, Key, Member};
 use meridian_core::node::{Input, Operation, Reply, Request};
-use meridian_core::path::Field;
 use meridian_core::policy::{self, Policy};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};

@@ -3,9 +3,9 @@
 //!
 //! The later tests take purges to their limits, which random runs do not reach.
 
+use meridian_core::base::expiry::{Lifetime, Ttl};
 use meridian_core::cell::Type;
 use meridian_core::coordinator::{Copies, Holders, Placement};
-use meridian_core::expiry::{Lifetime, Ttl};
 use meridian_core::inspect::{Finding, inspect};
 use meridian_core::listing::{self, Query, Replicas};
 use meridian_core::node::{Config, Input, Members, Node, Now, Operation, Reply};

@@ -1,13 +1,13 @@
 //! Each problem of a cluster is named by its cause, and its consequences are left out.
 
+use meridian_core::base::id::{NodeId, OriginId};
+use meridian_core::base::name::ShardCount;
+use meridian_core::base::placement_name::PlacementName;
+use meridian_core::base::planted::Planted;
 use meridian_core::coordinator::{
     ClusterMap, ClusterMember, Copies, Holders, Lineage, NextHolders, Placement, Role, Site, VoterId,
 };
 use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Remedy, Standing, map_hash};
-use meridian_core::id::{NodeId, OriginId};
-use meridian_core::name::ShardCount;
-use meridian_core::placement_name::PlacementName;
-use meridian_core::planted::Planted;
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 

@@ -1,7 +1,7 @@
 //! The bytes of protocol 4. `protocol-4.txt` has the samples of every message as the release
 //! 0.2.0 encodes them, one in each line. The file never changes.
 
-use meridian_core::codec::Encode as _;
+use meridian_core::base::codec::Encode as _;
 use meridian_core::message::Message;
 use meridian_core::repair::RepairResponse;
 use meridian_tests::decoders::samples;

@@ -1,17 +1,18 @@
 //! The node without random schedules: which disks it refuses to open, what a turn contains, its
 //! limits, and messages that no correct peer sends.
 
+use meridian_core::base::codec::Encode;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
+use meridian_core::base::name::ShardCount;
+use meridian_core::base::path::Path;
+use meridian_core::base::version::{FORMAT, FORMAT_OLDEST};
 use meridian_core::cell::Type;
-use meridian_core::codec::Encode;
 use meridian_core::delta::{Change, Delta, Effect};
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use meridian_core::message::Message;
-use meridian_core::name::ShardCount;
 use meridian_core::node::{
     Config, Input, Members, Now, OpenError, Operation, Output, Reply, Request, Room, Turn,
 };
-use meridian_core::path::Path;
 use meridian_core::range_tombstones::RANGE_TOMBSTONES_MAX;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::Write;
@@ -19,7 +20,6 @@ use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Stora
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::register::SIBLINGS_MAX;
 use meridian_core::types::{Refusal, Value};
-use meridian_core::version::{FORMAT, FORMAT_OLDEST};
 use meridian_core::version_vector::{ORIGINS_MAX, VersionVector};
 use meridian_tests::lab::{
     Lab, SHARD, add, bucket, clear, config, field, increment, key, node_id, put, reset, write_of,

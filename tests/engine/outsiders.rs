@@ -2,11 +2,11 @@
 
 use crate::bounded::{succeeds, tries};
 use crate::queue_homes::{pass, pass_losing};
+use meridian_core::base::id::RequestId;
 use meridian_core::cell::Type;
 use meridian_core::coordinator::{
     ClusterCommand, CoordinatorConfig, CoordinatorMessage, Copies, Holders, LeaderEntry,
 };
-use meridian_core::id::RequestId;
 use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Level, Node, Output, Wait};
 use meridian_core::replica::write::Write;

@@ -1,8 +1,8 @@
 //! Policies of buckets: the type of a new key, concurrent declarations, and unreadable policies.
 
+use meridian_core::base::id::{RequestId, ShardId};
+use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::cell::Type;
-use meridian_core::id::{RequestId, ShardId};
-use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::{Config, Input, Operation, Reply, Request};
 use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;

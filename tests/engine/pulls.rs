@@ -1,10 +1,10 @@
 //! Polls and pulls: how a node finds deltas that were lost, which peers it asks, and how often.
 
-use meridian_core::codec::Encode;
+use meridian_core::base::codec::Encode;
+use meridian_core::base::id::{NodeId, OriginId, ShardId};
+use meridian_core::base::name::ShardCount;
 use meridian_core::delta_log::Rest;
-use meridian_core::id::{NodeId, OriginId, ShardId};
 use meridian_core::message::{Message, ReplicaReport, Report};
-use meridian_core::name::ShardCount;
 use meridian_core::node::{Config, Input, Operation};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::types::Refusal;

@@ -1,10 +1,10 @@
 //! The homes of queue databases. The simulator checks them under faults.
 
-use meridian_core::codec::Encode as _;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::planted::{Bug, Planted};
 use meridian_core::coordinator::{QueueMajority, QueueRules};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, HomeState, Input, Members, Now, Output, Room};
-use meridian_core::planted::{Bug, Planted};
 use meridian_core::types::Refusal;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};

@@ -1,7 +1,7 @@
 //! The wait of a node after its start. The simulator compares its end with what the peers have.
 
 use crate::strong::{Nodes, config};
-use meridian_core::id::{NodeId, OriginId, ShardId};
+use meridian_core::base::id::{NodeId, OriginId, ShardId};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Lack, Node};
 use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};

@@ -1,7 +1,7 @@
 //! Two regions of three nodes: the ways that deltas and reports take.
 
-use meridian_core::codec::Encode as _;
-use meridian_core::id::RequestId;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::id::RequestId;
 use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Level, Members, Output, Wait};
 use meridian_tests::lab::{Lab, SHARD, config, node_id, put};

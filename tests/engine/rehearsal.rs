@@ -2,12 +2,12 @@
 
 use crate::commands::{counted, say};
 use crate::wipes::fill;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::id::RequestId;
+use meridian_core::base::name::Bucket;
 use meridian_core::databases;
-use meridian_core::expiry::ClusterTime;
 use meridian_core::feed::FeedSource;
-use meridian_core::id::RequestId;
 use meridian_core::message::Message;
-use meridian_core::name::Bucket;
 use meridian_core::node::{Input, Node, Now, Operation, Output, Request};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::rehearsal;

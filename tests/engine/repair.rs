@@ -3,12 +3,12 @@
 //!
 //! The random schedules of `model.rs` and `simulation.rs` interrupt repairs at every step.
 
+use meridian_core::base::codec::Encode;
+use meridian_core::base::id::{Dot, NodeId, ShardId};
+use meridian_core::base::name::ShardCount;
 use meridian_core::cell::{Cell, RunningTotal, Sibling, Slot};
-use meridian_core::codec::Encode;
 use meridian_core::frontier::Frontier;
-use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::message::Message;
-use meridian_core::name::ShardCount;
 use meridian_core::node::{Config, Figures, Input, Members, Output};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRequest, RepairResponse};
 use meridian_core::replica::ReplicaStatus;

@@ -1,7 +1,7 @@
 //! Requests that are sent several times with an `Idempotency-Key`: they take effect once, and their
 //! receipts are forgotten when no node accepts the key any more.
 
-use meridian_core::idempotency::IdempotencyKey;
+use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::node::{Config, Input, Members, Reply};
 use meridian_core::replica::write::Write;
 use meridian_core::storage::Space;

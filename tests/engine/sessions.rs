@@ -1,7 +1,7 @@
 //! The part of a session that the Rust client sends for one key.
 
 use meridian_api::session::{DeltaName, Session};
-use meridian_core::name::{Bucket, Key, ShardCount};
+use meridian_core::base::name::{Bucket, Key, ShardCount};
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;

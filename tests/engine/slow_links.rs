@@ -3,10 +3,10 @@
 //! The link is a queue with a rate, from n1 to n2; the way back takes no time. Sizes and rates are
 //! those of a real link divided by one factor, so that the times are real.
 
-use meridian_core::codec::Encode;
-use meridian_core::id::ShardId;
+use meridian_core::base::codec::Encode;
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::ShardCount;
 use meridian_core::message::Message;
-use meridian_core::name::ShardCount;
 use meridian_core::node::Config;
 use meridian_tests::lab::{Lab, bucket, config, key, put};
 use std::collections::VecDeque;

@@ -1,6 +1,6 @@
 //! A write that a transaction has undone leaves no trace.
 
-use meridian_core::id::ShardId;
+use meridian_core::base::id::ShardId;
 use meridian_core::node::{Config, Now, Transaction};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::rows::KeyRef;

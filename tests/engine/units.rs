@@ -2,9 +2,9 @@
 
 use crate::commands::{attempt, counted, say};
 use crate::wipes::{all_say, fill};
-use meridian_core::name::ShardCount;
+use meridian_core::base::name::ShardCount;
+use meridian_core::base::planted::{Bug, Planted};
 use meridian_core::node::{Config, Input, Room};
-use meridian_core::planted::{Bug, Planted};
 use meridian_tests::lab::{Lab, config};
 
 #[test]

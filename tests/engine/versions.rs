@@ -1,13 +1,13 @@
 //! The decision about the switch, with nodes in memory.
 
 use crate::node::sealed_meta;
-use meridian_core::codec::Encode as _;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::id::{NodeId, OriginId, RequestId};
+use meridian_core::base::name::{Bucket, Key};
+use meridian_core::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_core::coordinator::CoordinatorConfig;
-use meridian_core::id::{NodeId, OriginId, RequestId};
-use meridian_core::name::{Bucket, Key};
 use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
-use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_tests::lab::{config, node_id, put};
 use meridian_tests::writes::write_of;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,9 +1,9 @@
 //! Stored counts, and the removal of large keys and databases, as Redis clients see them.
 
 use crate::commands::{counted, measure, say};
+use meridian_core::base::id::NodeId;
+use meridian_core::base::name::Bucket;
 use meridian_core::feed::{FeedPosition, KeyChange, Progress, Selection};
-use meridian_core::id::NodeId;
-use meridian_core::name::Bucket;
 use meridian_core::node::{Config, Input, Now, Output};
 use meridian_core::storage::Space;
 use meridian_core::types::View;

@@ -6,13 +6,13 @@
 
 use crate::model::Model;
 use anyhow::{Context as _, Result, bail, ensure};
+use meridian_core::base::codec::Encode;
+use meridian_core::base::expiry::Generation;
+use meridian_core::base::id::{Dot, OriginId, Seq, ShardId};
+use meridian_core::base::name::{Key, Member};
+use meridian_core::base::path::{Field, Path};
 use meridian_core::cell::{Cell, Sibling, Slot};
-use meridian_core::codec::Encode;
-use meridian_core::expiry::Generation;
-use meridian_core::id::{Dot, OriginId, Seq, ShardId};
-use meridian_core::name::{Key, Member};
 use meridian_core::node::Node;
-use meridian_core::path::{Field, Path};
 use meridian_core::storage::{Read, Space, StorageError};
 use std::collections::BTreeMap;
 

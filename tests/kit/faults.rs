@@ -1,7 +1,7 @@
 //! The planted bugs of the engine and of its shell. The schedules and the simulator must notice
 //! each of them.
 
-use meridian_core::planted::{Bug, Planted};
+use meridian_core::base::planted::{Bug, Planted};
 use std::fmt;
 use std::str::FromStr;
 

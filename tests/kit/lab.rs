@@ -5,14 +5,14 @@
 //! the fields of a map in braces, `none` for a missing key, or the refusal. Messages are encoded,
 //! and delivered only when the test says so.
 
+use meridian_core::base::codec::Encode;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{NodeId, OriginId, RequestId, ShardId};
+use meridian_core::base::name::{Bucket, Key, ShardCount};
 use meridian_core::cell::{Cell, Head, Sibling, Type};
-use meridian_core::codec::Encode;
 use meridian_core::context::Context;
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{NodeId, OriginId, RequestId, ShardId};
 use meridian_core::merkle::Tree;
 use meridian_core::message::Message;
-use meridian_core::name::{Bucket, Key, ShardCount};
 use meridian_core::node::{
     AtomicBatch, Config, Input, Members, Node, Now, OpenError, Operation, Output, Reply, Request,
 };

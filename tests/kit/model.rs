@@ -12,12 +12,12 @@
 mod lives;
 pub mod path_state;
 
+use meridian_core::base::expiry::{ClusterTime, Generation};
+use meridian_core::base::id::{Dot, OriginId, Seq};
+use meridian_core::base::name::{Key, Member};
+use meridian_core::base::path::{Path, ROOT};
 use meridian_core::cell::{Head, Type};
 use meridian_core::context::Context;
-use meridian_core::expiry::{ClusterTime, Generation};
-use meridian_core::id::{Dot, OriginId, Seq};
-use meridian_core::name::{Key, Member};
-use meridian_core::path::{Path, ROOT};
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::types::map::FieldWrite;

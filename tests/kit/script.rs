@@ -47,8 +47,8 @@
 
 use crate::lab::{Lab, SHARD, config, node_id};
 use crate::writes::{add, clear, disable, enable, field, increment, observe, put, remove, reset};
+use meridian_core::base::codec::Encode;
 use meridian_core::cell::Type;
-use meridian_core::codec::Encode;
 use meridian_core::context::Context;
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Members, Operation, Reply, Room};
@@ -243,7 +243,7 @@ impl Stage {
                 key: crate::lab::key(key),
                 operation: Operation::Write(request),
             };
-            self.lab.step(at, Input::Request { id: meridian_core::id::RequestId(1), request });
+            self.lab.step(at, Input::Request { id: meridian_core::base::id::RequestId(1), request });
             return Ok(vec!["no answer".into()]);
         }
         Ok(match self.lab.ask(at, key, Operation::Write(request)) {

@@ -1,6 +1,6 @@
 //! The hash of a node's turns. The same seed must give the same hash.
 
-use meridian_core::codec::Encode;
+use meridian_core::base::codec::Encode;
 use meridian_core::node::{Output, Turn};
 use std::hash::{Hash, Hasher};
 use std::mem;

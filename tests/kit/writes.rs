@@ -1,12 +1,12 @@
 //! Short constructors of client writes.
 
+use meridian_core::base::expiry::{Lifetime, Ttl};
+use meridian_core::base::idempotency::{IdempotencyKey, KeyedRequest};
+use meridian_core::base::name::{ContentType, Member};
+use meridian_core::base::path::{Field, Path};
 use meridian_core::cell::Type;
 use meridian_core::context::Context;
-use meridian_core::expiry::{Lifetime, Ttl};
-use meridian_core::idempotency::{IdempotencyKey, KeyedRequest};
-use meridian_core::name::{ContentType, Member};
 use meridian_core::node::Operation;
-use meridian_core::path::{Field, Path};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;

@@ -2,7 +2,7 @@
 //! be noticed.
 
 use crate::planted;
-use meridian_core::planted::Bug;
+use meridian_core::base::planted::Bug;
 use meridian_tests::MODELLED_TYPES;
 use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};

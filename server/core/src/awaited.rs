@@ -1,8 +1,8 @@
 //! The elements for which a client may wait.
 
+use crate::base::path::PathKind;
 use crate::cell::Type;
 use crate::group_record::GroupName;
-use crate::path::PathKind;
 use crate::replica::read::{Part, ReadRequest};
 use crate::stream_entry::EntryId;
 use crate::types::Value;

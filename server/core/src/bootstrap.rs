@@ -12,12 +12,12 @@
 //!
 //! Time is no proof: a node that does not answer may have the only copy.
 
+use crate::base::id::{NodeId, ShardId};
+use crate::base::name::ShardCount;
+use crate::base::planted::{Bug, Planted};
+use crate::base::shard_table::ShardTable;
 use crate::coordinator::{ClusterMap, Lineage, Role};
-use crate::id::{NodeId, ShardId};
-use crate::name::ShardCount;
-use crate::planted::{Bug, Planted};
 use crate::replica::Replica;
-use crate::shard_table::ShardTable;
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -18,12 +18,12 @@ mod slot;
 pub use slot::{RunningTotal, Slot, SlotId, SlotSeen, SlotUnit};
 pub(crate) use slot::{SLOT_SEEN_BYTES_MIN, TOTAL_MAX, total};
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::{ClusterTime, Generation};
-use crate::hlc::Hlc;
-use crate::id::Dot;
-use crate::name::{CONTENT_TYPES, ContentType};
-use crate::path::PathKind;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::{ClusterTime, Generation};
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
+use crate::base::name::{CONTENT_TYPES, ContentType};
+use crate::base::path::PathKind;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
@@ -89,7 +89,8 @@ impl Type {
         !matches!(self, Type::Set | Type::Map) && !self.is_flat()
     }
 
-    /// True for the types whose elements have [flat paths](crate::path). No field has such a type.
+    /// True for the types whose elements have [flat paths](crate::base::path). No field has such a
+    /// type.
     pub fn is_flat(self) -> bool {
         self >= Type::Sorted
     }
@@ -651,7 +652,7 @@ impl fmt::Debug for Head {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::OriginId;
+    use crate::base::id::OriginId;
     use proptest::prelude::*;
 
     #[test]

@@ -6,9 +6,9 @@
 //!
 //! Clients get a context as a token, with a checksum that is keyed by the cluster's secret.
 
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
+use crate::base::id::Dot;
 use crate::cell::{SLOT_SEEN_BYTES_MIN, SlotSeen};
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
-use crate::id::Dot;
 use crate::version_vector::{Anchors, VersionVector};
 use alloc::vec::Vec;
 
@@ -140,7 +140,7 @@ impl Encode for Context {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::OriginId;
+    use crate::base::id::OriginId;
 
     fn dot(origin: u64, seq: u64) -> Dot {
         Dot::new(OriginId(origin), seq)

@@ -10,11 +10,11 @@
 //! - A generation that begins in a large key is *indexed*: each of its rows has an entry, so that a
 //!   read finds them without stepping over the older rows.
 
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::path::PathKind;
 use crate::cell::{Cell, Sibling, Slot};
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::Generation;
 use crate::order::Forest;
-use crate::path::PathKind;
 use crate::storage::Space;
 use alloc::vec::Vec;
 use core::ops::AddAssign;

@@ -3,8 +3,8 @@
 //! With the mark, the keys of the buckets `redis-N` are [plain](crate::types::plain) for all
 //! clients. Without it, these buckets are ordinary ones.
 
-use crate::id::ShardId;
-use crate::name::{Bucket, Key};
+use crate::base::id::ShardId;
+use crate::base::name::{Bucket, Key};
 use crate::rows;
 use crate::storage::{Read, Space};
 use crate::types::flag::FlagOp;

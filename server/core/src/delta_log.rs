@@ -14,9 +14,9 @@
 //! than it is kept for peers that lost some (`cut_acknowledged`). When the log is longer than its
 //! limit, the oldest deltas are cut off, whoever lacks them (`cut`).
 
+use crate::base::id::{Dot, OriginId, ShardId};
 use crate::delta::Delta;
 use crate::frontier::Frontier;
-use crate::id::{Dot, OriginId, ShardId};
 use crate::rows::{self, LogRange};
 use crate::storage::{Overlay, Read, Space, StorageError};
 use crate::version_vector::{ORIGINS_MAX, VersionVector};

@@ -1,12 +1,12 @@
 //! All values of a shard, for a backup. They are passed on one by one, so a shard, a set or a map
 //! of any size takes little memory.
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::ShardId;
+use crate::base::name::{Bucket, Key, Member};
+use crate::base::path::{Path, PathKind};
 use crate::cell::{Cell, Sibling, Type};
-use crate::expiry::ClusterTime;
-use crate::id::ShardId;
 use crate::json::{Json, JsonKind};
-use crate::name::{Bucket, Key, Member};
-use crate::path::{Path, PathKind};
 use crate::range_tombstones::LiveRows;
 use crate::replica::read;
 use crate::rows::{self, FieldName, KeyRef};

@@ -11,13 +11,13 @@
 //! - The log lacks what a repair has brought. A position before that is lost on this node.
 //! - The flush of a large database names no keys. A position before it is lost for that bucket.
 
+use crate::base::expiry::ClusterTime;
+use crate::base::hlc::Hlc;
+use crate::base::id::{Dot, ShardId};
+use crate::base::name::{Bucket, Key};
 use crate::delta::{Change, Delta, Effect};
 use crate::delta_log::{self, Missing, Reach, Rest};
-use crate::expiry::ClusterTime;
 use crate::frontier::Frontier;
-use crate::hlc::Hlc;
-use crate::id::{Dot, ShardId};
-use crate::name::{Bucket, Key};
 use crate::range_tombstones::LiveRows;
 use crate::rows::{KeyRef, damaged_delta};
 use crate::storage::StorageError;

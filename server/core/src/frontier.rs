@@ -8,9 +8,9 @@
 //! A frontier may have more dots than necessary: some of them are in the past of others. It never
 //! has fewer.
 
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Reader};
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Reader};
+use crate::base::id::Dot;
 use crate::delta::Delta;
-use crate::id::Dot;
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use smallvec::SmallVec;

@@ -4,9 +4,9 @@
 //! id is used twice. A push needs one step. An insert needs a further one if its neighbours have no
 //! free number between them.
 
-use crate::hlc::Hlc;
-use crate::id::Dot;
-use crate::path::PATH_BYTES_MAX;
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
+use crate::base::path::PATH_BYTES_MAX;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -134,7 +134,7 @@ impl fmt::Debug for ItemId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::OriginId;
+    use crate::base::id::OriginId;
     use alloc::string::ToString as _;
 
     /// Inserts at the places that `choose` picks. Returns the steps of the longest id, or `None`

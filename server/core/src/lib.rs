@@ -11,18 +11,7 @@
 extern crate alloc;
 
 // -- values ---------------------------------------------------------------------------------------
-pub mod planted;
-pub mod id;
-pub mod placement_name;
-pub mod name;
-pub mod shard_table;
-pub mod logged_path;
-pub mod hlc;
-pub mod expiry;
-pub mod codec;
-pub mod idempotency;
-pub mod version;
-pub mod path;
+pub mod base;
 pub mod decimal;
 pub mod json;
 pub mod score;
@@ -30,7 +19,6 @@ pub mod item_id;
 pub mod stream_entry;
 pub mod group_record;
 pub mod sketch;
-mod lists;
 pub mod version_vector;
 pub mod cell;
 pub mod lives;

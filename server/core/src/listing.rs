@@ -18,10 +18,10 @@
 //!   appear on the next page. No key is listed twice.
 //! - A key is listed if it has a value.
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::ShardId;
+use crate::base::name::{Bucket, ContentType, Key};
 use crate::cell::{Cell, Sibling, Type};
-use crate::expiry::ClusterTime;
-use crate::id::ShardId;
-use crate::name::{Bucket, ContentType, Key};
 use crate::range_tombstones::{LiveRows, RangeTombstones};
 use crate::replica::read::{self, ReadRequest, ReadResult};
 use crate::rows::{self, KeyRef, Origins};
@@ -432,12 +432,12 @@ fn key_behind(mut key: Vec<u8>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::expiry::Generation;
+    use crate::base::hlc::Hlc;
+    use crate::base::id::{Dot, OriginId};
+    use crate::base::name::{Member, ShardCount};
     use crate::cell::{Cell, Head, Register};
-    use crate::expiry::Generation;
-    use crate::hlc::Hlc;
-    use crate::id::{Dot, OriginId};
     use crate::merkle::{CountProgress, Seed};
-    use crate::name::{Member, ShardCount};
     use crate::rows::CellWriter;
     use crate::rows::Tally;
     use crate::storage::{Batch, MemStorage, Storage};

@@ -9,8 +9,8 @@
 //! - A clock only hides. When an extension arrives late, the floor falls and the content shows
 //!   again.
 
+use crate::base::expiry::{ClusterTime, Generation};
 use crate::cell::{Cell, Sibling};
-use crate::expiry::{ClusterTime, Generation};
 
 impl Sibling {
     /// True until the expiry time of the sibling.

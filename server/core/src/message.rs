@@ -18,18 +18,18 @@
 //! | 13 | `Promise` | a request to be the home of queue databases, its answer, or its end | see the module `promise` |
 //! | 14 | `Rights` | a request for rights to a bounded counter | a `Fresh` with a gift, or none |
 
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::{OriginId, ShardId};
+use crate::base::idempotency::KeyTimes;
+use crate::base::version::VersionNotice;
 use crate::coordinator::CoordinatorMessage;
 use crate::delta::{Delta, decode_deltas, encode_deltas};
 use crate::delta_log::Rest;
-use crate::id::{OriginId, ShardId};
-use crate::idempotency::KeyTimes;
 use crate::promise::PromiseMessage;
 use crate::publication::ChannelMessage;
 use crate::repair::{RepairRequest, RepairResponse};
 use crate::rights_request::RightsRequest;
 use crate::strong::{StrongContent, StrongMessage};
-use crate::version::VersionNotice;
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -496,14 +496,14 @@ impl Encode for RepairRequestId {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::hlc::Hlc;
+    use crate::base::id::{Dot, OriginId, Seq};
+    use crate::base::name::{Bucket, ContentType, Key, Member};
+    use crate::base::path::Path;
     use crate::cell::{Head, Register, RunningTotal, SlotId, SlotSeen};
     use crate::context::Seen;
     use crate::delta::{Change, Effect, FOOTPRINT_PER_BYTE_MAX};
     use crate::frontier::Frontier;
-    use crate::hlc::Hlc;
-    use crate::id::{Dot, OriginId, Seq};
-    use crate::name::{Bucket, ContentType, Key, Member};
-    use crate::path::Path;
     use crate::repair::{CanonicalRow, Leaves, RepairRefusal, RowKey};
     use crate::storage::Space;
     use proptest::collection::{btree_map, btree_set, vec};
@@ -583,7 +583,7 @@ mod tests {
 
     /// Generates successive deltas of one author.
     fn deltas() -> impl Strategy<Value = Vec<Arc<Delta>>> {
-        (growing_deps(), 1..crate::id::SEQ_MAX / 2, any::<u64>()).prop_flat_map(|(deps, first, hlc)| {
+        (growing_deps(), 1..crate::base::id::SEQ_MAX / 2, any::<u64>()).prop_flat_map(|(deps, first, hlc)| {
             let delta = move |(index, deps): (usize, VersionVector)| {
                 let dot = Dot::new(AUTHOR, first + index as u64);
                 let mut past = deps.clone();

@@ -5,9 +5,9 @@
 //! clock. So each tree is valid for a range of floors, and a reader merges the trees of its floor.
 //! Most sorted sets have one. A set that two nodes have created at once has two.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::Generation;
-use crate::path::PathKind;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::path::PathKind;
 use crate::score::Score;
 use alloc::vec::Vec;
 use core::ops::Range;

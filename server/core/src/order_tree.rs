@@ -270,8 +270,8 @@ fn split(page: &Page) -> Option<(Page, Place, Page)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::ShardId;
-    use crate::name::{Bucket, Key};
+    use crate::base::id::ShardId;
+    use crate::base::name::{Bucket, Key};
     use crate::score::Score;
     use crate::storage::{MemStorage, Overlay};
     use alloc::collections::BTreeSet;

@@ -3,8 +3,8 @@
 //! Parking only saves a second transfer, because a delta that is not parked is pulled again. So
 //! nothing is lost when the parking is full and refuses a delta.
 
+use crate::base::id::{Dot, OriginId};
 use crate::delta::Delta;
-use crate::id::{Dot, OriginId};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use smallvec::SmallVec;
@@ -59,10 +59,10 @@ impl Parking {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::hlc::Hlc;
+    use crate::base::name::{Bucket, Key};
+    use crate::base::path::Path;
     use crate::delta::{Change, Effect};
-    use crate::hlc::Hlc;
-    use crate::name::{Bucket, Key};
-    use crate::path::Path;
     use crate::version_vector::VersionVector;
 
     fn delta(origin: u64, seq: u64) -> DeltaUnit {

@@ -4,15 +4,15 @@
 //! Concurrent writes may give a key several types. It shows the first of them in that order. An
 //! empty hash, set or list is absent.
 
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::Dot;
+use crate::base::name::{Bucket, Key, Member};
+use crate::base::path::{Field, Path, PathKind};
 use crate::cell::{Cell, Sibling, Type};
-use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::counts::Counted;
 use crate::delta::{Change, Effect};
-use crate::expiry::ClusterTime;
 use crate::feed::{FeedPosition, FeedSource};
-use crate::id::Dot;
-use crate::name::{Bucket, Key, Member};
-use crate::path::{Field, Path, PathKind};
 use crate::rows::{self, KeyRef};
 use crate::score::{Score, ScoreText};
 use crate::sketch::Sketch;

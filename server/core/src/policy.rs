@@ -6,10 +6,10 @@
 //! the time to live of keys, in milliseconds. The flag `declared` makes a policy without defaults
 //! exist.
 
+use crate::base::expiry::Ttl;
+use crate::base::name::{Bucket, ContentType, Key};
+use crate::base::path::{Field, Path};
 use crate::cell::Type;
-use crate::expiry::Ttl;
-use crate::name::{Bucket, ContentType, Key};
-use crate::path::{Field, Path};
 use crate::storage::StorageError;
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn every_type_that_a_policy_can_name_knows_the_operation() {
-        let member = || alloc::vec![crate::name::Member::new("m").unwrap()];
+        let member = || alloc::vec![crate::base::name::Member::new("m").unwrap()];
         let content_type = ContentType::new("text/plain").unwrap();
         for write in [
             Write::Put { content_type, value: Vec::new() },

@@ -1,7 +1,7 @@
 //! The messages with which the holders of a shard choose the home of its queue databases.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{NodeId, OriginId, ShardId};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::room::Room;
 
 /// A message about the home of a shard.

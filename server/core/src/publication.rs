@@ -1,7 +1,7 @@
 //! The messages that clients publish on channels, and their way between nodes.
 
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
-use crate::id::{Dot, ShardId};
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
+use crate::base::id::{Dot, ShardId};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -15,13 +15,13 @@
 //! - A range tombstone replaces an older one that hides no more in the same range. So a set that is
 //!   repeatedly filled and cleared has only one.
 
+use crate::base::expiry::Generation;
+use crate::base::id::Dot;
+use crate::base::lists::RareList;
+use crate::base::name::{Bucket, Key};
+use crate::base::path::Path;
 use crate::context::Seen;
 use crate::counts::KeyCounts;
-use crate::expiry::Generation;
-use crate::id::Dot;
-use crate::lists::RareList;
-use crate::name::{Bucket, Key};
-use crate::path::Path;
 use crate::rows::{self, KeyRef, Origins, Parts, RowContent};
 use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};
 use crate::wipes::{WipedRows, Wipes};

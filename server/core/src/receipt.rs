@@ -8,12 +8,12 @@
 //! - A reset that has seen one copy was meant for the increment, so that it counts no more.
 //! - A copy in a slot that is dropped or hidden counts as reset.
 
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::id::{Dot, OriginId, Seq};
+use crate::base::path::{Path, PathKind};
 use crate::cell::{Slot, SlotId, total};
-use crate::codec::{self, DecodeError, Encode, Reader};
 use crate::delta::{self, Change, Delta, Effect};
-use crate::expiry::Generation;
-use crate::id::{Dot, OriginId, Seq};
-use crate::path::{Path, PathKind};
 use alloc::vec::Vec;
 
 /// A receipt of one copy of a request. It is stored under the dot of the copy.

@@ -3,15 +3,15 @@
 //! A rehearsal changes nothing, and may use an older state than the write. Its only purpose is that
 //! the disk's cache has the rows afterwards.
 
+use crate::base::hlc::Clock;
+use crate::base::id::OriginId;
+use crate::base::idempotency::ReceiptChange;
+use crate::base::name::{Bucket, Key};
+use crate::base::path::{Path, PathKind};
 use crate::decimal::Decimal;
 use crate::delta::{Delta, Effect, Spared};
 use crate::feed::FeedSource;
-use crate::hlc::Clock;
-use crate::id::OriginId;
-use crate::idempotency::ReceiptChange;
-use crate::name::{Bucket, Key};
 use crate::order_tree::Pages;
-use crate::path::{Path, PathKind};
 use crate::range_tombstones::{self, TombstoneScope};
 use crate::replica::write::{self, Author, WriteRequest, Written};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};

@@ -13,8 +13,8 @@
 //! A replica is sent as a growth if it lists the same origins as in its last report, with the same
 //! anchor and holders. Other messages keep their encoding.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{Dot, SEQ_MAX, ShardId};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::{Dot, SEQ_MAX, ShardId};
 use crate::message::{Message, ReplicaReport, Report};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -130,8 +130,8 @@ fn increments(replica: &ReplicaReport, last: &ReplicaReport) -> impl Iterator<It
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::OriginId;
-    use crate::idempotency::KeyTimes;
+    use crate::base::id::OriginId;
+    use crate::base::idempotency::KeyTimes;
     use crate::message::PollId;
     use proptest::collection::{btree_map, vec};
     use proptest::prelude::*;

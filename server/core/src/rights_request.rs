@@ -1,11 +1,11 @@
 //! The message with which a holder asks another one for rights to a bounded counter. The answer is
 //! a delta, or nothing.
 
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::NodeId;
+use crate::base::name::{Bucket, Key};
 use crate::cell::{self, SLOT_SEEN_BYTES_MIN, SlotSeen};
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::ClusterTime;
-use crate::id::NodeId;
-use crate::name::{Bucket, Key};
 use alloc::vec::Vec;
 
 /// A request for rights.

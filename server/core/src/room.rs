@@ -4,9 +4,9 @@
 //! one. But deltas are applied in causal order, so a part of the reserve is also given to the
 //! writes that a removal waits for.
 
+use crate::base::id::Dot;
+use crate::base::name::DATABASES_ALL;
 use crate::delta::Delta;
-use crate::id::Dot;
-use crate::name::DATABASES_ALL;
 use crate::version_vector::VersionVector;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

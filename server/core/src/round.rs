@@ -3,8 +3,8 @@
 //! The coordinator decides about rounds without looking into them. The module `strong` gives the
 //! rows their meaning.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::SEQ_MAX;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::SEQ_MAX;
 use alloc::vec::Vec;
 
 /// Consecutive revisions of the store.

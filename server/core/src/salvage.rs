@@ -7,9 +7,9 @@
 //!   unreadable ones come last.
 //! - One delta is in memory at a time, and the names of all origins.
 
+use crate::base::id::{Dot, OriginId, Seq, ShardId};
+use crate::base::placement_name::PlacementName;
 use crate::delta::Delta;
-use crate::id::{Dot, OriginId, Seq, ShardId};
-use crate::placement_name::PlacementName;
 use crate::rows;
 use crate::storage::{Read, Space, StorageError};
 use crate::version_vector::VersionVector;
@@ -260,12 +260,12 @@ fn dot_at(position: LogPosition) -> Dot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::Encode as _;
+    use crate::base::codec::Encode as _;
+    use crate::base::hlc::Hlc;
+    use crate::base::name::{Bucket, Key};
+    use crate::base::path::Path;
     use crate::delta::{Change, Effect};
-    use crate::hlc::Hlc;
     use crate::merkle::{CountProgress, Seed};
-    use crate::name::{Bucket, Key};
-    use crate::path::Path;
     use crate::rows::Tally;
     use crate::storage::{Batch, MemStorage, Storage, Visit};
     use alloc::vec;

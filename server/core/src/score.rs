@@ -1,6 +1,6 @@
 //! The scores of a sorted set, and the places that they give to its members.
 
-use crate::path::{Field, PathKind};
+use crate::base::path::{Field, PathKind};
 use alloc::format;
 use alloc::vec::Vec;
 use core::fmt;

@@ -2,7 +2,7 @@
 //!
 //! Fields and state are stored as text, so that an inspection shows them.
 
-use crate::id::OriginId;
+use crate::base::id::OriginId;
 use alloc::format;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

@@ -9,10 +9,10 @@
 //! that, and knows what it was. So anchors need no agreement, and they change no meaning: a vector
 //! covers the same deltas with an anchor and without.
 
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
-use crate::hlc::Hlc;
-use crate::id::{Dot, OriginId, Seq};
-use crate::lists::DotList;
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
+use crate::base::hlc::Hlc;
+use crate::base::id::{Dot, OriginId, Seq};
+use crate::base::lists::DotList;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -13,13 +13,13 @@
 //! - The wipe of a trim *spares* some elements. Their rows do not change, so concurrent
 //!   removals still reach them.
 
+use crate::base::expiry::Generation;
+use crate::base::id::{Dot, ShardId};
+use crate::base::lists::RareList;
+use crate::base::name::Bucket;
 use crate::cell::{Slot, SlotId};
 use crate::counts::{Counted, KeyCounts};
 use crate::delta::{SlotEnd, Spared};
-use crate::expiry::Generation;
-use crate::id::{Dot, ShardId};
-use crate::lists::RareList;
-use crate::name::Bucket;
 use crate::receipt::Double;
 use crate::rows::{self, KeyRef, Origins, RowContent, WipeRow};
 use crate::storage::{Look, Read, Space, StorageError, Visit};

@@ -12,8 +12,8 @@ use crate::room;
 use crate::table::{self, Action, Flag, Keys, Runner, Spec};
 use crate::terms::Terms;
 use crate::unsupported;
-use meridian_core::id::ShardId;
-use meridian_core::name::{DATABASES_ALL, Key, MEMBER_BYTES_MAX, ShardCount};
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::{DATABASES_ALL, Key, MEMBER_BYTES_MAX, ShardCount};
 use smallvec::SmallVec;
 
 pub use crate::commands::arguments::database;

@@ -11,8 +11,8 @@ use crate::job::Unit;
 use crate::reply::Reply;
 use crate::table::{Flag, Keys};
 use crate::terms::Terms;
-use meridian_core::id::ShardId;
-use meridian_core::name::ShardCount;
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::ShardCount;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 

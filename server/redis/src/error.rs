@@ -1,7 +1,7 @@
 //! The errors of commands. Where Redis has the same error, the text is that of Redis.
 
 use crate::reply::Reply;
-use meridian_core::name::NameError;
+use meridian_core::base::name::NameError;
 use meridian_core::storage::StorageError;
 use meridian_core::types::Refusal;
 use std::borrow::Cow;

@@ -2,9 +2,9 @@
 //! they will read in a transaction.
 
 use crate::store::{ReadReplica, Store, Writer};
-use meridian_core::expiry::ClusterTime;
-use meridian_core::id::{Dot, NodeId, ShardId};
-use meridian_core::name::{Bucket, ShardCount};
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::id::{Dot, NodeId, ShardId};
+use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::node::Room;
 use meridian_core::rehearsal;
 use meridian_core::replica::write::{WriteRequest, Written};

@@ -1,9 +1,9 @@
 //! The data and the channels on which commands run.
 
-use meridian_core::expiry::ClusterTime;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::id::{Dot, NodeId, ShardId};
+use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::feed::FeedSource;
-use meridian_core::id::{Dot, NodeId, ShardId};
-use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::{Room, Transaction};
 use meridian_core::replica::write::{WriteRequest, Written};
 use meridian_core::room::Workers;

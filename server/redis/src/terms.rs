@@ -2,7 +2,7 @@
 //! which runs a script can check each of its accesses.
 
 use crate::error::Error;
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 
 /// The rights and limits of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use super::denial::Denial;
 use super::grant::Grant;
 use meridian_api::error::Code;
 use meridian_api::token::{ALL_BUCKETS, Allow};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use std::fmt;
 use std::sync::Arc;
 

@@ -4,9 +4,9 @@ use super::grant::{SecretHash, check_new};
 use super::table;
 use super::ticket::TicketKey;
 use crate::decoder::{Decoder, texts};
-use meridian_core::expiry::ClusterTime;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::name::Bucket;
 use meridian_core::feed::Selection;
-use meridian_core::name::Bucket;
 
 pub(crate) const DECODERS: [Decoder; 1] =
     [Decoder { name: "access-token", check, seeds, memory_per_byte: 64 }];

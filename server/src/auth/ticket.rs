@@ -11,7 +11,7 @@
 use super::grant::{SECRET_PREFIX, SecretHash};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use meridian_core::expiry::ClusterTime;
+use meridian_core::base::expiry::ClusterTime;
 use meridian_core::feed::Selection;
 use ring::hmac;
 
@@ -50,7 +50,7 @@ fn signed(hash: &[u8; 32], expires: &[u8; 8], watch: &Selection) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::name::Bucket;
+    use meridian_core::base::name::Bucket;
 
     #[test]
     fn a_ticket_is_valid_unchanged_in_its_cluster_for_a_minute() {

@@ -3,9 +3,9 @@
 use crate::identity::label;
 use hyper::http::uri::Authority;
 use meridian_api::ttl;
-use meridian_core::expiry::TTL_MS_MAX;
+use meridian_core::base::expiry::TTL_MS_MAX;
+use meridian_core::base::name::ShardCount;
 use meridian_core::homes::HomeScope;
-use meridian_core::name::ShardCount;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;

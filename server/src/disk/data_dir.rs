@@ -39,7 +39,7 @@ use crate::disk::rocks::{Rocks, Sizes};
 use error::{at, unreadable};
 use files::{exists, make_directory, read, read_text, sync_directory, write_new};
 use meridian_api::token::SECRET_PREFIX;
-use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS};
+use meridian_core::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustix::process::{FlockType, Pid, fcntl_getlk};
 use serde::Serialize;

@@ -9,8 +9,8 @@ use crate::auth::{Caller, Right};
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::{Method, StatusCode};
 use meridian_api::error::Code;
-use meridian_core::logged_path::loggable_path;
-use meridian_core::planted::Planted;
+use meridian_core::base::logged_path::loggable_path;
+use meridian_core::base::planted::Planted;
 use std::net::SocketAddr;
 use std::time::Instant;
 

@@ -11,8 +11,8 @@ use hyper::header::{CONTENT_TYPE, HeaderName};
 use hyper::http::request::Parts;
 use meridian_api::error::Code;
 use meridian_api::header;
-use meridian_core::idempotency::{IdempotencyKey, KeyedRequest};
-use meridian_core::version::KeyRule;
+use meridian_core::base::idempotency::{IdempotencyKey, KeyedRequest};
+use meridian_core::base::version::KeyRule;
 use uuid::Uuid;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 

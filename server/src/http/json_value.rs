@@ -52,8 +52,8 @@ fn embedded(blob: &Blob) -> Embedded<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::name::{ContentType, Member};
-    use meridian_core::path::Field;
+    use meridian_core::base::name::{ContentType, Member};
+    use meridian_core::base::path::Field;
 
     fn blob(content_type: &str, value: &[u8]) -> Blob {
         Blob { content_type: ContentType::new(content_type).expect("a content type"), value: value.to_vec() }

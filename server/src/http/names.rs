@@ -4,10 +4,10 @@ use super::answer::ApiError;
 use meridian_api::error::Code;
 use meridian_api::input;
 use meridian_api::name::{from_text, to_text};
+use meridian_core::base::name::{Bucket, Key, Member, NameError};
+use meridian_core::base::path::{Field, Path};
+use meridian_core::base::placement_name::PlacementName;
 use meridian_core::cell::Type;
-use meridian_core::name::{Bucket, Key, Member, NameError};
-use meridian_core::path::{Field, Path};
-use meridian_core::placement_name::PlacementName;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 

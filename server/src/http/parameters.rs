@@ -6,7 +6,7 @@ use crate::service::request::LIMIT_MAX;
 use meridian_api::error::Code;
 use meridian_api::kv::from_key64;
 use meridian_api::{input, ttl};
-use meridian_core::expiry::{Lifetime, Ttl};
+use meridian_core::base::expiry::{Lifetime, Ttl};
 use percent_encoding::percent_decode;
 use serde_json::value::RawValue;
 use std::time::Duration;

@@ -11,7 +11,7 @@ use super::files::{
 use super::revocation::{Revocations, is_unrecorded};
 use super::signer::{Signer, draw};
 use super::trust::Trust;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use rcgen::KeyPair;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::{self, File};

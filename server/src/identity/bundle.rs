@@ -7,7 +7,7 @@ use super::files::{
     AUTHORITY_FILE, AUTHORITY_KEY_FILE, CERTIFICATE_FILE, CLUSTER_FILE, KEY_FILE, REVOKED_FILE,
 };
 use super::trust::Trust;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, SignatureScheme};
 use serde::{Deserialize, Serialize};

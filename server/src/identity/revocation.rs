@@ -6,7 +6,7 @@
 
 use super::error::{IdentityError, unusable};
 use super::files::{decode, parsed, read_optional};
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use std::collections::BTreeMap;

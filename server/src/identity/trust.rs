@@ -5,7 +5,7 @@ use super::cluster::Cluster;
 use super::error::{IdentityError, unusable};
 use super::files::{AUTHORITY_FILE, REVOKED_FILE, read_certificates};
 use super::revocation::Revocations;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};

@@ -5,7 +5,7 @@
 //! client keeps its place until it has tried, so that one element releases one client.
 
 use meridian_core::awaited::Awaited;
-use meridian_core::path::PathKind;
+use meridian_core::base::path::PathKind;
 use meridian_core::rows;
 use meridian_core::storage::{Batch, Space};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The clocks of this machine, and the cluster time for all threads.
 
-use meridian_core::expiry::ClusterTime;
+use meridian_core::base::expiry::ClusterTime;
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};

@@ -21,7 +21,7 @@ use crate::node::turn_queue::QueueShare;
 use crate::node::writer::BatchWriter;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::{Output, Reply};
 use meridian_core::strong::StrongAnswer;
@@ -303,7 +303,7 @@ impl Committer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::OriginId;
+    use meridian_core::base::id::OriginId;
     use meridian_core::node::{Config, Node};
     use meridian_core::storage::{Batch, Space};
     use std::sync::mpsc::channel;
@@ -345,7 +345,7 @@ mod tests {
         let background = || WrittenTurn { is_background: true, ..WrittenTurn::default() };
         assert!(can_wait(&[background(), background()]));
         assert!(!can_wait(&[background(), WrittenTurn::default()]), "a peer's delta is published soon");
-        let events = vec![Output::Unread { shard: meridian_core::id::ShardId(0), deltas: 1 }];
+        let events = vec![Output::Unread { shard: meridian_core::base::id::ShardId(0), deltas: 1 }];
         assert!(!can_wait(&[WrittenTurn { events, ..background() }]), "an event needs a sync");
     }
 

@@ -4,7 +4,7 @@ use crate::disk::data_dir::DataDir;
 use anyhow::Context as _;
 use meridian_api::listing::KeyEntry;
 use meridian_api::value::Embedded;
-use meridian_core::name::Key;
+use meridian_core::base::name::Key;
 use meridian_core::storage::Read;
 use meridian_core::strong::{StrongCopy, StrongEntry, StrongValue};
 use serde::Serialize;

@@ -3,7 +3,7 @@
 use super::channels::Channels;
 use super::handle::{NodeHandle, QueueItem, RequestError};
 use super::replies::PendingReply;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_redis::job::{Job, Run};
 use meridian_redis::store::Audience;
 use meridian_redis::terms::Terms;

@@ -4,13 +4,13 @@
 use super::readiness::Readiness;
 use super::replies::PendingReply;
 use arc_swap::{ArcSwap, ArcSwapOption};
+use meridian_core::base::id::{NodeId, RequestId, ShardId};
+use meridian_core::base::placement_name::PlacementName;
+use meridian_core::base::version::{Version, VersionNotice};
 use meridian_core::coordinator::{ClusterError, ClusterMap, Obstacle};
 use meridian_core::health::Standing;
-use meridian_core::id::{NodeId, RequestId, ShardId};
 use meridian_core::node::{Freshness, Level, Node, Waited};
-use meridian_core::placement_name::PlacementName;
 use meridian_core::strong::StrongState;
-use meridian_core::version::{Version, VersionNotice};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -334,8 +334,8 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::base::id::OriginId;
     use meridian_core::coordinator::{Lineage, QueueRules};
-    use meridian_core::id::OriginId;
 
     fn map(epoch: u64) -> ClusterMap {
         ClusterMap {

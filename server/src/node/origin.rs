@@ -1,6 +1,6 @@
 //! The origins of a node's runs.
 
-use meridian_core::id::{NodeId, OriginId};
+use meridian_core::base::id::{NodeId, OriginId};
 use ring::rand::{SecureRandom, SystemRandom};
 
 /// Draws an origin for this run of the node: 16 bits of the node's id, so that others can tell who

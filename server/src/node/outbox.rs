@@ -4,8 +4,8 @@
 //! Nothing waits for a slow peer. A message that does not fit is dropped and counted. The peer
 //! detects the gap with the next delta or report, and pulls what it lacks.
 
+use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::coordinator::CoordinatorMessage;
-use meridian_core::id::{NodeId, ShardId};
 use meridian_core::message::{Message, PollScope, ReplicaReport};
 use meridian_core::strong::StrongMessage;
 use meridian_core::version_vector::VersionVector;
@@ -237,7 +237,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::OriginId;
+    use meridian_core::base::id::OriginId;
     use meridian_core::message::PollId;
 
     fn message() -> Message {

@@ -1,8 +1,8 @@
 //! The homes of the queue databases, as all threads see them.
 
 use super::clock;
-use meridian_core::id::ShardId;
-use meridian_core::name::{DATABASES, ShardCount};
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::{DATABASES, ShardCount};
 use meridian_core::node::HomeState;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

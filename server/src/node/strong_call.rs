@@ -2,7 +2,7 @@
 
 use super::handle::{NodeHandle, QueueItem, RequestError};
 use super::replies::PendingReply;
-use meridian_core::id::RequestId;
+use meridian_core::base::id::RequestId;
 use meridian_core::node::Input;
 use meridian_core::strong::{StrongAnswer, StrongCall};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -128,7 +128,7 @@ impl StagedBatches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::OriginId;
+    use meridian_core::base::id::OriginId;
     use meridian_core::node::{Config, Node};
     use meridian_core::storage::{MemStorage, Read, Storage as _};
     use std::ops::ControlFlow;

@@ -5,7 +5,7 @@
 //! there is a new one.
 
 use super::members::MEMBERS_MAX;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::Path;

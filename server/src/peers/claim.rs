@@ -1,7 +1,7 @@
 //! The claim of this process to its node's name. A peer refuses it while it is connected to another
 //! process with that name, such as the original of a copied data directory.
 
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

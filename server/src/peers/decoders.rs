@@ -10,12 +10,12 @@ use crate::identity::Cluster;
 use crate::node::channels::{Channels, LaterChannels, Topic, TopicChanges};
 use crate::node::published::ReplicaSummary;
 use meridian_api::cluster::Role;
-use meridian_core::codec::Encode as _;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::id::{Dot, NodeId, OriginId};
+use meridian_core::base::name::{Bucket, Key};
+use meridian_core::base::placement_name::PlacementName;
+use meridian_core::base::version::{FORMAT, Version, VersionNotice};
 use meridian_core::homes::Fitness;
-use meridian_core::id::{Dot, NodeId, OriginId};
-use meridian_core::name::{Bucket, Key};
-use meridian_core::placement_name::PlacementName;
-use meridian_core::version::{FORMAT, Version, VersionNotice};
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use uuid::Uuid;
@@ -45,7 +45,11 @@ fn cluster() -> Cluster {
 }
 
 fn handshake() -> Handshake {
-    Handshake { cluster: cluster(), shards: meridian_core::name::ShardCount::DEFAULT, run: OriginId(77) }
+    Handshake {
+        cluster: cluster(),
+        shards: meridian_core::base::name::ShardCount::DEFAULT,
+        run: OriginId(77),
+    }
 }
 
 fn member(name: &str, version: u64) -> Member {

@@ -6,7 +6,7 @@
 use super::state::PeersState;
 use super::table::DataNode;
 use anyhow::Context as _;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use quinn::{RecvStream, SendStream};
 use std::cmp::Reverse;
 use std::convert::Infallible;

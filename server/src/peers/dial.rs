@@ -5,7 +5,7 @@ use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
 use super::messages::SendTerms;
 use super::table::Link;
 use super::{PeersState, frame, link, trust};
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
 use quinn::{ConnectError, Connection, ConnectionError, Incoming, TransportErrorCode};

@@ -4,10 +4,10 @@
 
 use super::members::Member;
 use crate::identity::Cluster;
-use meridian_core::codec::Encode as _;
-use meridian_core::id::{NodeId, OriginId};
-use meridian_core::name::ShardCount;
-use meridian_core::version::{FORMAT, Version, VersionNotice};
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::id::{NodeId, OriginId};
+use meridian_core::base::name::ShardCount;
+use meridian_core::base::version::{FORMAT, Version, VersionNotice};
 use quinn::VarInt;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -220,7 +220,7 @@ impl Handshake {
 mod tests {
     use super::*;
     use meridian_api::cluster::Role;
-    use meridian_core::version::FORMAT_PREVIOUS;
+    use meridian_core::base::version::FORMAT_PREVIOUS;
     use uuid::Uuid;
 
     const BEFORE: Version = Version::of(FORMAT_PREVIOUS);

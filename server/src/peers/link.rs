@@ -28,7 +28,7 @@ use super::vectors::{self, Vectors};
 use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};
 use anyhow::Context as _;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_core::node::Input;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::atomic::Ordering;

@@ -9,7 +9,7 @@
 use crate::identity::Cluster;
 use crdts::{CvRDT as _, LWWReg};
 use meridian_api::cluster::Role;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_core::node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

@@ -80,7 +80,7 @@ use endpoint::HANDSHAKES_MAX;
 use faults::Cuts;
 use hello::{CloseReason, Handshake};
 use members::Members;
-use meridian_core::id::{Dot, NodeId};
+use meridian_core::base::id::{Dot, NodeId};
 use meridian_core::node::Input;
 use presence::HomeSignals;
 use quinn::PathStats;

@@ -1,8 +1,8 @@
 //! The state that a data node tells its peers so that all choose the same homes for Redis commands.
 
-use meridian_core::codec::{self, DecodeError, Encode, Reader};
+use meridian_core::base::codec::{self, DecodeError, Encode, Reader};
+use meridian_core::base::id::NodeId;
 use meridian_core::homes::{Fitness, ReachedNode};
-use meridian_core::id::NodeId;
 use tokio::sync::{Notify, watch};
 
 /// The announcement of a data node.

@@ -8,7 +8,7 @@ use super::members::Member;
 use super::state::PeersState;
 use super::table::PeerTable;
 use meridian_api::cluster::Role;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::collections::BTreeSet;
 
 impl PeersState {

@@ -3,7 +3,7 @@
 use super::addresses::{self, Target};
 use super::state::PeersState;
 use super::table::PeerTable;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use crate::metrics::Metrics;
 use crate::node::cold::ColdReaders;
 use crate::node::handle::NodeHandle;
 use crate::node::outbox::Outbox;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_core::node::Input;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;

@@ -5,7 +5,7 @@
 //! other direction proves nothing: a node whose disk hangs still acknowledges it.
 
 use super::PeersState;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use meridian_core::node::Input;
 use quinn::UdpStats;
 use std::collections::BTreeMap;

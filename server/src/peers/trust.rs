@@ -8,7 +8,7 @@ use super::frame;
 use super::hello::CloseReason;
 use crate::identity::Bundle;
 use anyhow::anyhow;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use quinn::{Connection, SendStream};
 use rustls::pki_types::CertificateDer;
 use std::sync::Arc;

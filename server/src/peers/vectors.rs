@@ -2,9 +2,9 @@
 
 use super::frame;
 use crate::node::published::{ReplicaSummary, ReplicaTable};
-use meridian_core::codec::Encode;
-use meridian_core::placement_name::PlacementName;
-use meridian_core::shard_table::ShardTable;
+use meridian_core::base::codec::Encode;
+use meridian_core::base::placement_name::PlacementName;
+use meridian_core::base::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 
 /// Flag before a version vector: the replica is out of service.
@@ -79,7 +79,7 @@ fn decode_replica(bytes: &mut &[u8]) -> Option<ReplicaSummary> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::{Dot, OriginId};
+    use meridian_core::base::id::{Dot, OriginId};
 
     #[test]
     fn truncated_or_invalid_version_vectors_are_refused() {

@@ -4,7 +4,7 @@ use super::server::{KEEPALIVE_TIME, RedisServer};
 use super::slowlog;
 use super::subcommands::{bad_subcommand, subcommand};
 use crate::service::Service;
-use meridian_core::name::DATABASES_ALL;
+use meridian_core::base::name::DATABASES_ALL;
 use meridian_redis::codec::REQUEST_BYTES_MAX;
 use meridian_redis::error::Error;
 use meridian_redis::glob;

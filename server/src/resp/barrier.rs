@@ -77,7 +77,7 @@ fn read_keys(job: &Job) -> impl Iterator<Item = &Vec<u8>> {
 mod tests {
     use super::*;
     use crate::node::channels::{CONFIRMATION_TIME_MAX, Topic};
-    use meridian_core::id::NodeId;
+    use meridian_core::base::id::NodeId;
     use meridian_redis::terms::Terms;
     use std::io::Write as _;
     use std::os::unix::net::UnixStream;

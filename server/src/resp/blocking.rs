@@ -6,7 +6,7 @@ use super::tally::Tally;
 use crate::service::error::ServiceError;
 use crate::service::jobs::WrittenShards;
 use crate::service::waiter::{WaitAt, Waiter};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use meridian_redis::blocking::Blocked;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};

@@ -6,7 +6,7 @@ use super::stats::{CommandCounts, Counts};
 use crate::auth::{Caller, Right};
 use crate::node::clock;
 use crate::service::Service;
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use meridian_redis::reply::Reply;
 use std::fs;
 use std::sync::Arc;

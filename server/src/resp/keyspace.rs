@@ -5,7 +5,7 @@
 
 use crate::service::Service;
 use crate::service::jobs::WrittenShards;
-use meridian_core::name::DATABASES_ALL;
+use meridian_core::base::name::DATABASES_ALL;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;

@@ -3,8 +3,8 @@
 
 use super::scripts::QueuedScripts;
 use super::session::Session;
-use meridian_core::codec::Encode as _;
-use meridian_core::name::Key;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::name::Key;
 use meridian_core::plain_key::KeyMark;
 use meridian_redis::codec::{self, REQUEST_BYTES_MAX};
 use meridian_redis::command::{Command, database};

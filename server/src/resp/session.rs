@@ -8,7 +8,7 @@ use super::{about, scripts};
 use crate::auth::{Caller, Denial, Right};
 use crate::service::Service;
 use meridian_api::error::Code;
-use meridian_core::name::{Bucket, DATABASES, DATABASES_ALL};
+use meridian_core::base::name::{Bucket, DATABASES, DATABASES_ALL};
 use meridian_core::types::plain::integer;
 use meridian_redis::command::{Command, database, wait_arguments};
 use meridian_redis::error::{Error, quoted};

@@ -3,7 +3,7 @@
 use super::subcommands::{bad_subcommand, subcommand};
 use crate::auth::audit::Act;
 use crate::auth::{Caller, Right};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use meridian_core::types::plain::integer;
 use meridian_redis::error::Error;
 use meridian_redis::reply::Reply;

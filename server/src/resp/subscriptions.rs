@@ -4,7 +4,7 @@
 use crate::auth::{Caller, Right};
 use crate::node::channels::{Channels, Delivery, SubscriberInbox, Topic};
 use crate::service::Service;
-use meridian_core::name::{Bucket, KEY_BYTES_MAX};
+use meridian_core::base::name::{Bucket, KEY_BYTES_MAX};
 use meridian_redis::glob;
 use meridian_redis::reply::Reply;
 use std::collections::BTreeSet;

@@ -12,7 +12,7 @@ use crate::auth::audit::{self, AUDIT, Act, REQUEST, loggable};
 use crate::load::{SHOWN_KEY_BYTES_MAX, SlowRequest};
 use crate::metrics::REDIS_RESULTS;
 use crate::node::clock;
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use meridian_redis::command::Command;
 use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;

@@ -3,11 +3,11 @@
 use crate::disk::data_dir::{DataDir, DataDirError};
 use crate::disk::rocks::Rocks;
 use crate::peers::Member;
+use meridian_core::base::id::OriginId;
+use meridian_core::base::version::{FORMAT, FORMAT_PREVIOUS};
 use meridian_core::coordinator::Site;
-use meridian_core::id::OriginId;
 use meridian_core::migration::Migration;
 use meridian_core::node::{Config, Node};
-use meridian_core::version::{FORMAT, FORMAT_PREVIOUS};
 use std::time::{Duration, Instant};
 
 /// Time between two lines in the log while a migration runs.

@@ -24,7 +24,7 @@ use crate::node::published::Published;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use meridian_api::error::{Code, Outcome};
-use meridian_core::id::ShardId;
+use meridian_core::base::id::ShardId;
 use meridian_core::node::{AtomicBatch, BatchError, Operation, Reply, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Failure;

@@ -13,10 +13,10 @@ use super::{local, sessions};
 use crate::auth::Caller;
 use futures_util::FutureExt as _;
 use meridian_api::strong::{BUCKET_PREFIX, is_strong};
-use meridian_core::id::ShardId;
-use meridian_core::name::Bucket;
-use meridian_core::placement_name::PlacementName;
-use meridian_core::shard_table::ShardRanges;
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::Bucket;
+use meridian_core::base::placement_name::PlacementName;
+use meridian_core::base::shard_table::ShardRanges;
 use std::collections::BTreeSet;
 
 /// A page, and the placements that it leaves out because no node answers for some of their shards.

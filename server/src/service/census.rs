@@ -7,10 +7,10 @@
 use super::reply::{BucketsReply, CountedBucket, Precision, value_bytes};
 use super::request::{BucketsCall, LIMIT_MAX, ShardSet};
 use crate::node::published::Published;
-use meridian_core::expiry::ClusterTime;
-use meridian_core::id::ShardId;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::Bucket;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
-use meridian_core::name::Bucket;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::rows;
 use meridian_core::storage::StorageError;

@@ -7,9 +7,9 @@ use super::request::{CallOptions, Consistency, ListCall, ReadCall, WantsValue, W
 use super::state::Service;
 use crate::auth::Caller;
 use meridian_api::error::Code;
+use meridian_core::base::name::{Bucket, DATABASES};
 use meridian_core::databases;
 use meridian_core::listing::Query;
-use meridian_core::name::{Bucket, DATABASES};
 use meridian_core::node::Level;
 use meridian_core::replica::write::WriteRequest;
 use std::time::{Duration, Instant};

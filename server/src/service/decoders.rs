@@ -17,19 +17,19 @@ use crate::node::published::SessionToken;
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
 use meridian_core::awaited::Awaited;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{Dot, NodeId, OriginId, ShardId};
+use meridian_core::base::name::{Bucket, ContentType, Key, Member};
+use meridian_core::base::path::Field;
 use meridian_core::cell::{Blob, Type};
-use meridian_core::codec::Encode as _;
 use meridian_core::context::Context;
 use meridian_core::feed::Selection;
 use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, NodeId, OriginId, ShardId};
 use meridian_core::item_id::{End, ItemId};
 use meridian_core::json::Json;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
-use meridian_core::name::{Bucket, ContentType, Key, Member};
 use meridian_core::node::{Level, Operation, Request};
-use meridian_core::path::Field;
 use meridian_core::plain_key::KeyMark;
 use meridian_core::policy::Policy;
 use meridian_core::replica::read::ReadResult;
@@ -270,7 +270,7 @@ fn answers() -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::path::DEPTH_MAX;
+    use meridian_core::base::path::DEPTH_MAX;
 
     #[test]
     fn the_deepest_map_is_decoded_and_an_endless_one_is_refused() {

@@ -4,7 +4,7 @@ use crate::auth::Denial;
 use crate::node::handle::RequestError;
 use crate::token::BadToken;
 use meridian_api::error::{Code, Outcome, Problem};
-use meridian_core::name::NameError;
+use meridian_core::base::name::NameError;
 use meridian_core::types::Refusal;
 
 /// The reason why a call has failed.

@@ -1,9 +1,9 @@
 //! The data that a node must hold to answer a call.
 
-use meridian_core::id::ShardId;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::{Bucket, Key};
+use meridian_core::base::placement_name::PlacementName;
 use meridian_core::node::Request;
-use meridian_core::placement_name::PlacementName;
 
 /// The shards that a call needs.
 #[derive(Clone, Copy)]

@@ -5,7 +5,7 @@ use super::error::ServiceError;
 use super::levels;
 use super::request::Consistency;
 use super::state::Service;
-use meridian_core::id::ShardId;
+use meridian_core::base::id::ShardId;
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::{Refusal, Write};

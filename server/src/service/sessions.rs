@@ -13,7 +13,7 @@ use crate::node::published::{Published, SessionToken};
 use futures_util::future::join_all;
 use meridian_api::error::Code;
 use meridian_api::session::{DeltaName, Session};
-use meridian_core::id::{Dot, OriginId, ShardId};
+use meridian_core::base::id::{Dot, OriginId, ShardId};
 use meridian_core::node::{Condition, Level};
 use meridian_core::version_vector::VersionVector;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The Redis jobs that wait for their [bundle](super::forward::bundle).
 
 use super::error::ServiceError;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;

@@ -2,13 +2,13 @@
 
 use super::writes::{self, Request};
 use meridian_api::name::to_text;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{Dot, OriginId};
+use meridian_core::base::name::Key;
+use meridian_core::base::path::{Field, Path};
 use meridian_core::cell::{Head, Type};
 use meridian_core::context::{Context, Seen};
-use meridian_core::expiry::ClusterTime;
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, OriginId};
-use meridian_core::name::Key;
-use meridian_core::path::{Field, Path};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::types::{Refusal, Value};
 use meridian_core::version_vector::VersionVector;

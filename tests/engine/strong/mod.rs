@@ -3,11 +3,11 @@
 
 mod recovery;
 
+use meridian_core::base::id::{NodeId, OriginId, RequestId};
+use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::name::{Bucket, ContentType, Key, ShardCount};
 use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig};
-use meridian_core::id::{NodeId, OriginId, RequestId};
-use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::listing::Query;
-use meridian_core::name::{Bucket, ContentType, Key, ShardCount};
 use meridian_core::node::{Config, Input, Node, Now, Output, Room};
 use meridian_core::storage::{MemStorage, Space, Storage as _, StorageError};
 use meridian_core::strong::{

@@ -6,7 +6,7 @@
 
 use super::Target;
 use crate::lab::{Lab, Nobody, SHARD};
-use meridian_core::name::DATABASES;
+use meridian_core::base::name::DATABASES;
 use meridian_core::node::{Input, Now, Output};
 use meridian_redis::codec::{Parser, REQUEST_BYTES_MAX};
 use meridian_redis::command::Command;

@@ -4,8 +4,8 @@
 
 use super::Target;
 use super::samples::{self, ORIGINS};
+use meridian_core::base::codec::{Encode, put_bytes, put_varint};
 use meridian_core::cell::{Cell, Payload};
-use meridian_core::codec::{Encode, put_bytes, put_varint};
 use meridian_core::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::rows::Origins;
 use meridian_core::rows::reencode::{reencode, reencode_canonical, sealed};
@@ -506,7 +506,7 @@ mod tests {
 
     #[test]
     fn canonical_bytes_of_values_are_those_of_rows() {
-        assert!(super::super::values::canonical::<Cell<meridian_core::expiry::Generation>>(
+        assert!(super::super::values::canonical::<Cell<meridian_core::base::expiry::Generation>>(
             &samples::member_cells()[1].to_bytes()
         ));
     }

@@ -4,9 +4,9 @@
 //! length of the key (1); the key; the length of the value (1); the value.
 
 use super::{Target, samples};
-use meridian_core::codec::Encode as _;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::id::{Dot, OriginId, ShardId};
 use meridian_core::delta::FOOTPRINT_PER_BYTE_MAX;
-use meridian_core::id::{Dot, OriginId, ShardId};
 use meridian_core::rows::reencode::sealed;
 use meridian_core::salvage::Survey;
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};

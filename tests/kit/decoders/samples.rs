@@ -3,10 +3,18 @@
 //! This is one file because the larger values are made of the smaller ones.
 
 use super::strong;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::expiry::{ClusterTime, Generation};
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{Dot, NodeId, OriginId, SEQ_MAX, ShardId};
+use meridian_core::base::idempotency::{IdempotencyKey, KeyTimes, KeyedRequest, ReceiptChange};
+use meridian_core::base::name::{Bucket, ContentType, Key, Member, ShardCount};
+use meridian_core::base::path::{Field, Path, PathKind};
+use meridian_core::base::placement_name::PlacementName;
+use meridian_core::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_core::cell::{
     Blob, Cell, Head, Register, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit,
 };
-use meridian_core::codec::Encode as _;
 use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
@@ -15,17 +23,10 @@ use meridian_core::coordinator::{
 };
 use meridian_core::delta::{Change, Delta, Effect, SlotEnd, Spared};
 use meridian_core::delta_log::Rest;
-use meridian_core::expiry::{ClusterTime, Generation};
 use meridian_core::frontier::Frontier;
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, NodeId, OriginId, SEQ_MAX, ShardId};
-use meridian_core::idempotency::{IdempotencyKey, KeyTimes, KeyedRequest, ReceiptChange};
 use meridian_core::inspect;
 use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
-use meridian_core::name::{Bucket, ContentType, Key, Member, ShardCount};
-use meridian_core::path::{Field, Path, PathKind};
-use meridian_core::placement_name::PlacementName;
 use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::receipt::{Double, Receipt};
@@ -33,7 +34,6 @@ use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, 
 use meridian_core::rights_request::{RightsNeed, RightsRequest};
 use meridian_core::storage::Space;
 use meridian_core::types::bounded;
-use meridian_core::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use meridian_core::version_vector::{AnchorRecord, VersionVector};
 use std::sync::Arc;
 

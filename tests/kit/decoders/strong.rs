@@ -1,12 +1,12 @@
 //! Samples of the messages about the strong store, and targets for the values of its rows.
 
 use super::Target;
-use meridian_core::codec::{Encode, put_varint};
+use meridian_core::base::codec::{Encode, put_varint};
+use meridian_core::base::id::{OriginId, RequestId};
+use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::name::{Bucket, ContentType, Key};
 use meridian_core::coordinator::{Lineage, VoterId};
-use meridian_core::id::{OriginId, RequestId};
-use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::listing::{Position, Query};
-use meridian_core::name::{Bucket, ContentType, Key};
 use meridian_core::node::Room;
 use meridian_core::round::{Round, RowChange};
 use meridian_core::strong::reencode::{StrongRow, reencode};

@@ -1,22 +1,22 @@
 //! The values in messages, rows and tokens.
 
 use super::{Target, samples};
+use meridian_core::base::codec::{DecodeError, Encode, Reader, put_bytes, put_signed, put_varint};
+use meridian_core::base::expiry::Generation;
+use meridian_core::base::id::{Dot, ShardId};
+use meridian_core::base::idempotency::{IdempotencyKey, KeyTimes, KeyedRequest};
+use meridian_core::base::name::{
+    BUCKET_BYTES_MAX, Bucket, CONTENT_TYPE_BYTES_MAX, ContentType, KEY_BYTES_MAX, Key, MEMBER_BYTES_MAX,
+    Member,
+};
+use meridian_core::base::path::{Field, Path};
 use meridian_core::cell::{Cell, RunningTotal, Sibling, Slot, SlotSeen, Type};
-use meridian_core::codec::{DecodeError, Encode, Reader, put_bytes, put_signed, put_varint};
 use meridian_core::context::{Context, Seen};
 use meridian_core::coordinator::VoterState;
 use meridian_core::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::delta_log::Rest;
-use meridian_core::expiry::Generation;
-use meridian_core::id::{Dot, ShardId};
-use meridian_core::idempotency::{IdempotencyKey, KeyTimes, KeyedRequest};
 use meridian_core::inspect::Inspection;
 use meridian_core::message::RepairRequestId;
-use meridian_core::name::{
-    BUCKET_BYTES_MAX, Bucket, CONTENT_TYPE_BYTES_MAX, ContentType, KEY_BYTES_MAX, Key, MEMBER_BYTES_MAX,
-    Member,
-};
-use meridian_core::path::{Field, Path};
 use meridian_core::plain_key::KeyMark;
 use meridian_core::policy::{OPERATIONS, Policy};
 use meridian_core::receipt::{Double, Receipt};

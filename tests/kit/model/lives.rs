@@ -1,11 +1,11 @@
 //! The generations of a key in the model: what is hidden, and the life in which a write takes part.
 
 use super::{Author, KeyState, Model, PathChange, WriteEvent};
+use meridian_core::base::expiry::{ClusterTime, Generation, Lifetime};
+use meridian_core::base::id::Dot;
+use meridian_core::base::path::{Path, ROOT};
 use meridian_core::cell::{Head, Type};
 use meridian_core::delta::{Change, Delta, Effect, SlotEnd};
-use meridian_core::expiry::{ClusterTime, Generation, Lifetime};
-use meridian_core::id::Dot;
-use meridian_core::path::{Path, ROOT};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;

@@ -1,11 +1,11 @@
 //! The state of a key or of a field, and the effect of each type's writes on it.
 
 use super::{Author, PathChange, SeenEvents, SeenSlots, Vector};
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::Dot;
+use meridian_core::base::name::Member;
 use meridian_core::cell::{Blob, Head, Register, Type};
-use meridian_core::expiry::ClusterTime;
-use meridian_core::hlc::Hlc;
-use meridian_core::id::Dot;
-use meridian_core::name::Member;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;

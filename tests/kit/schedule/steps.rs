@@ -2,15 +2,15 @@
 
 use super::{Disk, Schedule};
 use crate::model::{self, Model, SeenEvents, SeenSlots};
+use meridian_core::base::codec::Encode;
+use meridian_core::base::expiry::Lifetime;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{Dot, NodeId, RequestId, ShardId};
+use meridian_core::base::name::Key;
 use meridian_core::cell::Head;
-use meridian_core::codec::Encode;
 use meridian_core::context::Context;
 use meridian_core::coordinator::{Holders, NextHolders};
-use meridian_core::expiry::Lifetime;
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, NodeId, RequestId, ShardId};
 use meridian_core::message::Message;
-use meridian_core::name::Key;
 use meridian_core::node::{Input, Operation, Reply, Request};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::replica::{Replica, ReplicaStatus};

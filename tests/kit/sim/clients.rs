@@ -3,11 +3,11 @@
 use super::{Event, PAGE_US, Pending, SHORT_TIMEOUT_US, Simulation, TIMEOUT_US, expiring, requests};
 use crate::history::{Asked, End, Op};
 use crate::workload::Drawn;
+use meridian_core::base::expiry::Ttl;
+use meridian_core::base::id::{RequestId, ShardId};
+use meridian_core::base::name::Bucket;
 use meridian_core::cell::Type;
 use meridian_core::context::Context;
-use meridian_core::expiry::Ttl;
-use meridian_core::id::{RequestId, ShardId};
-use meridian_core::name::Bucket;
 use meridian_core::node::{Input, Operation, Request};
 use meridian_core::policy::{self, Policy};
 use meridian_core::replica::write::WriteRequest;

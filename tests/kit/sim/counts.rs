@@ -2,9 +2,9 @@
 
 use super::machine::Machine;
 use super::{Simulation, TICK_US};
-use meridian_core::expiry::ClusterTime;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::feed::FeedSource;
-use meridian_core::name::{Bucket, Key};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{ReadRequest, read};

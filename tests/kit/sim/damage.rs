@@ -9,10 +9,10 @@
 use super::Simulation;
 use super::machine::Machine;
 use crate::history::Fact;
-use meridian_core::id::{OriginId, Seq, ShardId};
+use meridian_core::base::id::{OriginId, Seq, ShardId};
+use meridian_core::base::shard_table::ShardTable;
 use meridian_core::node::Output;
 use meridian_core::replica::{Replica, ReplicaStatus};
-use meridian_core::shard_table::ShardTable;
 use meridian_core::storage::{MemStorage, Read, Space};
 use meridian_core::version_vector::VersionVector;
 use rand::RngExt;

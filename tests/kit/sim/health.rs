@@ -13,11 +13,11 @@ use super::Simulation;
 use super::machine::{Machine, index_of, node_id};
 use super::members::RECOVER_US;
 use super::plan::SECOND;
+use meridian_core::base::id::{OriginId, ShardId};
+use meridian_core::base::shard_table::ShardTable;
 use meridian_core::coordinator::Placement;
 use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem, Remedy};
-use meridian_core::id::{OriginId, ShardId};
 use meridian_core::node::Lack;
-use meridian_core::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 use std::collections::VecDeque;
 

@@ -4,10 +4,10 @@ use super::damage::{Cause, DiskDamage};
 use super::event_keys::EventKey;
 use super::plan::FaultKind;
 use super::{Event, Simulation};
-use meridian_core::id::OriginId;
+use meridian_core::base::id::OriginId;
+use meridian_core::base::version::FORMAT;
 use meridian_core::node::Input;
 use meridian_core::storage::MemStorage;
-use meridian_core::version::FORMAT;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 

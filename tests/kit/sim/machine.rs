@@ -7,10 +7,10 @@ use super::damage::{DiskDamage, DurableVector, reports_loss};
 use super::full_disk::FreeSpace;
 use super::members::node_config;
 use crate::history::End;
-use meridian_core::id::{Dot, NodeId, OriginId, RequestId, ShardId};
+use meridian_core::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
+use meridian_core::base::shard_table::{ShardRanges, ShardTable};
 use meridian_core::node::{Config, Input, Node, Now, OpenError, Output, Room, Turn};
 use meridian_core::replica::Replica;
-use meridian_core::shard_table::{ShardRanges, ShardTable};
 use meridian_core::storage::{MemStorage, Storage};
 use std::collections::{BTreeSet, VecDeque};
 

@@ -7,11 +7,11 @@
 use super::Simulation;
 use super::machine::{Machine, MachineClock, index_of, node_id};
 use super::plan::SECOND;
+use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, CoordinatorConfig, CoordinatorMessage, Copies,
     Holders, Lineage,
 };
-use meridian_core::id::{RequestId, ShardId};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Output};
 use rand::RngExt;

@@ -4,7 +4,7 @@
 use super::requests::{cursor, query};
 use super::{Event, Simulation};
 use crate::history::{Asked, End, Listed, Listing, Ret};
-use meridian_core::id::{RequestId, ShardId};
+use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::listing::{self, Entry, Replicas};
 use meridian_core::node::Input;
 use meridian_core::replica::Replica;

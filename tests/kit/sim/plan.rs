@@ -3,12 +3,12 @@
 
 use super::turns::PORTION_US;
 use crate::faults::Fault;
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::{Bucket, ShardCount};
+use meridian_core::base::shard_table::ShardRanges;
 use meridian_core::coordinator::{CoordinatorConfig, Site};
-use meridian_core::id::ShardId;
 use meridian_core::merkle::Seed;
-use meridian_core::name::{Bucket, ShardCount};
 use meridian_core::node::{Config, Role};
-use meridian_core::shard_table::ShardRanges;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;

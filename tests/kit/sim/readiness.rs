@@ -7,8 +7,8 @@
 use super::Simulation;
 use super::health::copy_of;
 use super::machine::node_id;
+use meridian_core::base::id::{OriginId, ShardId};
 use meridian_core::coordinator::Lineage;
-use meridian_core::id::{OriginId, ShardId};
 use meridian_core::node::Lack;
 use meridian_core::replica::{Replica, ReplicaStatus};
 use meridian_core::version_vector::VersionVector;

@@ -7,9 +7,9 @@
 use super::Simulation;
 use super::machine::MachineClock;
 use crate::writes::{increment, keyed, reset};
-use meridian_core::id::RequestId;
-use meridian_core::idempotency::IdempotencyKey;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::base::id::RequestId;
+use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::node::{Input, Operation, Reply, Request};
 use meridian_core::replica::write::{Write, Written};
 use rand::RngExt;

@@ -14,12 +14,12 @@ use super::machine::{Machine, node_id};
 use super::plan::SECOND;
 use super::readiness::Debts;
 use super::{Event, Simulation, TICK_US};
+use meridian_core::base::id::{Dot, NodeId, ShardId};
+use meridian_core::base::shard_table::ShardTable;
 use meridian_core::bootstrap::{
     self, Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance, ReplicaSummary,
 };
-use meridian_core::id::{Dot, NodeId, ShardId};
 use meridian_core::node::Input;
-use meridian_core::shard_table::ShardTable;
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 use std::mem;

@@ -6,7 +6,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches};
 use meridian_api::name::to_text;
 use meridian_api::{input, strong, ttl};
-use meridian_core::name::{Bucket, ContentType, Key};
+use meridian_core::base::name::{Bucket, ContentType, Key};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use clap::builder::styling::AnsiColor;
 use clap::{Arg, ArgMatches, Command};
 use meridian_api::{input, ttl};
 use meridian_client::{Client, Policy};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use serde::Serialize;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use super::terminal::{Format, escape_bytes};
 use super::{CliError, Environment, connect};
 use clap::ArgMatches;
 use meridian_client::{BucketSize, Client, Deleted, Deletion, Level};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use serde_json::json;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;

@@ -11,7 +11,7 @@ use meridian_api::kv::{key_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Keys, Method, Request};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use serde_json::json;
 use serde_json::value::RawValue;
 use std::ffi::OsString;

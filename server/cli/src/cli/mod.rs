@@ -48,7 +48,7 @@ pub use words::arrange;
 
 use crate::{config, dev};
 use clap::{ArgMatches, Command};
-use meridian_core::planted::PLANTED_BUGS;
+use meridian_core::base::planted::PLANTED_BUGS;
 
 /// Returns the text of `--version` for a build of this commit.
 pub fn version_of(commit: &str, is_unoptimized: bool) -> String {

@@ -5,7 +5,7 @@ use super::terminal::escape;
 use clap::{Arg, Command};
 use meridian_api::input;
 use meridian_api::placements::Placement;
-use meridian_core::placement_name::PlacementName;
+use meridian_core::base::placement_name::PlacementName;
 
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {

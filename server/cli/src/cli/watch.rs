@@ -5,7 +5,7 @@ use super::list::{Entry, ListOutput};
 use super::{CliError, Environment, connect};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::strong::is_strong;
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 

@@ -1,9 +1,9 @@
 //! The slots of a counter: the increments of one origin, and how much of them was reset.
 
 use super::Payload as _;
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::Generation;
-use crate::id::{Dot, OriginId, Seq};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::id::{Dot, OriginId, Seq};
 use alloc::vec::Vec;
 use core::fmt;
 

@@ -1,7 +1,7 @@
 //! The settings of the coordinator.
 
 use super::member::Site;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use alloc::vec::Vec;
 
 /// The configuration of the coordinator.

@@ -10,8 +10,8 @@ use super::rounds::AcceptedRound;
 use super::{
     Ballot, BallotContent, Coordinator, CoordinatorMessage, MapStamp, Proposal, VoterId, VoterState,
 };
-use crate::id::NodeId;
-use crate::planted::Bug;
+use crate::base::id::NodeId;
+use crate::base::planted::Bug;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -5,10 +5,10 @@ use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX}
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 use super::order::{LEADERS_MAX, LeaderEntry};
 use super::queues::{QueueMajority, QueueRegion, QueueRules};
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::{NodeId, OriginId, SEQ_MAX, ShardId};
-use crate::name::ShardCount;
-use crate::placement_name::{PLACEMENT_SHARDS, PlacementName};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::{NodeId, OriginId, SEQ_MAX, ShardId};
+use crate::base::name::ShardCount;
+use crate::base::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use crate::round::Round;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;

@@ -4,8 +4,8 @@ use super::holders::PLACEMENTS_MAX;
 use super::member::MEMBERS_MAX;
 use super::order::LEADERS_MAX;
 use super::queues::IN_REGION_MIN;
-use crate::id::NodeId;
-use crate::placement_name::PlacementName;
+use crate::base::id::NodeId;
+use crate::base::placement_name::PlacementName;
 
 /// The reason why the cluster map is not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

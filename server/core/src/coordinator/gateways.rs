@@ -4,7 +4,7 @@
 //! runs asks for its admission again. So a late `Leave` does no harm. A witness stays.
 
 use super::map::ClusterMap;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use alloc::collections::BTreeMap;
 
 /// The gateways that are not connected to the leader, each with the time since which it is not, in

@@ -10,8 +10,8 @@
 use super::office::Office;
 use super::preference::Obstacle;
 use super::{BallotContent, Coordinator, MapStamp};
-use crate::id::NodeId;
-use crate::planted::Bug;
+use crate::base::id::NodeId;
+use crate::base::planted::Bug;
 use core::cmp::Reverse;
 
 impl Coordinator {

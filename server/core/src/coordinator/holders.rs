@@ -1,8 +1,8 @@
 //! The holders of shards, as the map lists them. `placement` chooses them.
 
 use super::member::MEMBERS_MAX;
-use crate::id::{NodeId, ShardId};
-use crate::placement_name::PlacementName;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::placement_name::PlacementName;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;

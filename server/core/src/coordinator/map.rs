@@ -7,10 +7,10 @@ use super::holders::{Copies, NamedPlacements, Placement};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
 use super::order::{LAST_PLACE, LEADERS_MAX, LeaderEntry};
 use super::queues::{QueueRegion, QueueRules};
-use crate::id::{NodeId, OriginId, ShardId};
-use crate::name::ShardCount;
-use crate::placement_name::PlacementName;
-use crate::planted::{Bug, Planted};
+use crate::base::id::{NodeId, OriginId, ShardId};
+use crate::base::name::ShardCount;
+use crate::base::placement_name::PlacementName;
+use crate::base::planted::{Bug, Planted};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 

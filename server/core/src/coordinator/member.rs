@@ -1,7 +1,7 @@
 //! A member of the cluster: its role, its location and its voter id.
 
-use crate::id::{OriginId, ShardId};
-use crate::name::ShardCount;
+use crate::base::id::{OriginId, ShardId};
+use crate::base::name::ShardCount;
 use alloc::string::String;
 
 /// Maximum number of members. Further nodes are refused.

@@ -44,10 +44,10 @@ mod recovery;
 #[cfg(test)]
 mod tests;
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::ClusterTime;
-use crate::id::{NodeId, OriginId, RequestId, ShardId};
-use crate::planted::{Bug, Planted};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{NodeId, OriginId, RequestId, ShardId};
+use crate::base::planted::{Bug, Planted};
 use crate::round::Round;
 use crate::rows;
 use crate::storage::{Batch, Read, StorageError};

@@ -3,7 +3,7 @@
 use super::gateways::AbsentGateways;
 use super::map::ClusterCommand;
 use super::member::VoterId;
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The part of a node in the current term.

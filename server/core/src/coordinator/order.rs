@@ -1,7 +1,7 @@
 //! The order of leaders that an operator has named.
 
 use super::member::{ClusterMember, Role};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use alloc::string::String;
 
 /// Maximum number of entries in an order of leaders.

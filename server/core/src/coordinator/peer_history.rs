@@ -1,6 +1,6 @@
 //! The recent past of each connected peer: how far away it is, and since when it is steady.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use alloc::collections::BTreeMap;
 
 /// Time for which handovers to a node are counted, in milliseconds.

@@ -4,8 +4,8 @@
 use super::Coordinator;
 use super::office::Office;
 use super::order::{LAST_PLACE, LeaderEntry};
-use crate::id::NodeId;
-use crate::planted::Bug;
+use crate::base::id::NodeId;
+use crate::base::planted::Bug;
 use alloc::vec::Vec;
 
 /// Minimum saving for which a leader makes way for a nearer one, in milliseconds. It must also be a

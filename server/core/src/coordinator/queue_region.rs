@@ -3,7 +3,7 @@
 use super::error::ClusterError;
 use super::map::{ClusterCommand, ClusterMap};
 use super::queues::{IN_REGION_MIN, QueueRegion};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use alloc::collections::BTreeSet;
 
 impl ClusterMap {
@@ -72,11 +72,11 @@ impl ClusterMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::OriginId;
+    use crate::base::name::ShardCount;
     use crate::coordinator::{
         ClusterMember, Copies, Holders, Lineage, Placement, QueueMajority, Role, Site, VoterId,
     };
-    use crate::id::OriginId;
-    use crate::name::ShardCount;
 
     #[test]
     fn a_plan_may_give_a_region_back_the_copies_that_it_lacks() {

@@ -7,7 +7,7 @@
 //! Entering and leaving need both majorities. They end when each shard has had a home under that
 //! rule: it has shown that no earlier home is left, and has copied all writes to both.
 
-use crate::id::ShardId;
+use crate::base::id::ShardId;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 

@@ -10,8 +10,8 @@ use super::map::{ClusterMap, REPLACED_MAX};
 use super::member::ClusterMember;
 use super::rounds::AcceptedRound;
 use super::{Coordinator, VoterState};
-use crate::id::RequestId;
-use crate::planted::Bug;
+use crate::base::id::RequestId;
+use crate::base::planted::Bug;
 
 /// The jump of the revision if the wall time would be no rise.
 const REVISION_JUMP: u64 = 1 << 32;
@@ -94,7 +94,7 @@ impl Coordinator {
         let known = known.expect("this node knows a revision");
         let wall_us = store.wall_ms.saturating_mul(1_000);
         // The other half of the numbers is left for the revisions that follow.
-        let is_rise = (known + 1..crate::id::SEQ_MAX / 2).contains(&wall_us);
+        let is_rise = (known + 1..crate::base::id::SEQ_MAX / 2).contains(&wall_us);
         let revision = if is_rise && !self.planted.has(Bug::RecoveryAddsConstant) {
             wall_us
         } else {

@@ -10,9 +10,9 @@
 
 use super::office::Office;
 use super::{Coordinator, VoterId, encoding};
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::NodeId;
-use crate::planted::Bug;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::NodeId;
+use crate::base::planted::Bug;
 use crate::round::Round;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;

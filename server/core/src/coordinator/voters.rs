@@ -7,8 +7,8 @@
 
 use super::map::ClusterMap;
 use super::member::{ClusterMember, Role};
-use crate::id::NodeId;
-use crate::planted::{Bug, Planted};
+use crate::base::id::NodeId;
+use crate::base::planted::{Bug, Planted};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -1,12 +1,12 @@
 //! The effects that the elements of flat collections may have.
 
 use super::Effect;
+use crate::base::id::NodeId;
+use crate::base::path::{Path, PathKind};
 use crate::cell::{Head, Sibling, SlotUnit};
 use crate::group_record;
-use crate::id::NodeId;
 use crate::item_id::ItemId;
 use crate::json::Json;
-use crate::path::{Path, PathKind};
 use crate::score::ScoreText;
 use crate::sketch::Sketch;
 use crate::stream_entry::{EntryFields, EntryId, StreamState};

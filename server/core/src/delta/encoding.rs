@@ -1,15 +1,15 @@
 //! The encoding of deltas. In a message, a delta is written as the difference to the one before it.
 
 use super::{Change, Delta, Effect, SlotEnd, Spared, order_of};
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::hlc::Hlc;
+use crate::base::id::{Dot, OriginId, SEQ_MAX};
+use crate::base::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
+use crate::base::name::{Bucket, Key, Member};
+use crate::base::path::{Path, ROOT};
 use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling, SlotUnit};
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::context::Seen;
-use crate::expiry::Generation;
-use crate::hlc::Hlc;
-use crate::id::{Dot, OriginId, SEQ_MAX};
-use crate::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
-use crate::name::{Bucket, Key, Member};
-use crate::path::{Path, ROOT};
 use crate::version_vector::VersionVector;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

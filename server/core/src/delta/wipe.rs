@@ -1,8 +1,8 @@
 //! The options of a wipe: how it ends slots, and which elements it leaves.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::expiry::Generation;
-use crate::path::{Field, Path, PathKind};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::path::{Field, Path, PathKind};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -1,7 +1,7 @@
 //! The facts that a node reports about itself.
 
-use crate::id::NodeId;
-use crate::placement_name::PlacementName;
+use crate::base::id::NodeId;
+use crate::base::placement_name::PlacementName;
 use alloc::collections::BTreeMap;
 
 /// The state of a node, as the node itself sees it. The default of a field is no problem, and

@@ -6,12 +6,12 @@
 mod facts;
 mod problem;
 
-use crate::codec::{self, Encode};
+use crate::base::codec::{self, Encode};
+use crate::base::id::NodeId;
+use crate::base::name::ShardCount;
+use crate::base::placement_name::PlacementName;
+use crate::base::planted::{Bug, Planted};
 use crate::coordinator::{ClusterMap, Holders, Placement};
-use crate::id::NodeId;
-use crate::name::ShardCount;
-use crate::placement_name::PlacementName;
-use crate::planted::{Bug, Planted};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;

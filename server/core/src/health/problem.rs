@@ -1,7 +1,7 @@
 //! The reasons why it is not safe to stop a node.
 
-use crate::id::NodeId;
-use crate::placement_name::PlacementName;
+use crate::base::id::NodeId;
+use crate::base::placement_name::PlacementName;
 use alloc::collections::BTreeSet;
 
 /// A problem of a cluster.

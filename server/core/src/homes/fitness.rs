@@ -1,7 +1,7 @@
 //! The facts that data nodes announce to each other.
 
-use crate::codec::DecodeError;
-use crate::id::NodeId;
+use crate::base::codec::DecodeError;
+use crate::base::id::NodeId;
 
 /// The fitness of a data node to be a home. The fittest node of a region is its home.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,9 +4,9 @@
 
 use super::fitness::{Fitness, ReachedNode};
 use super::view::HomeView;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::name::ShardCount;
 use crate::coordinator::{ClusterMap, Role};
-use crate::id::{NodeId, ShardId};
-use crate::name::ShardCount;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;

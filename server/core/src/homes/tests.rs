@@ -1,11 +1,11 @@
 //! The promises of the choice of homes, on random clusters.
 
 use super::*;
+use crate::base::id::{NodeId, OriginId};
+use crate::base::name::ShardCount;
 use crate::coordinator::{
     ClusterMap, ClusterMember, Copies, Holders, LeaderEntry, Lineage, Placement, Role, Site, VoterId,
 };
-use crate::id::{NodeId, OriginId};
-use crate::name::ShardCount;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
 //! The homes as one node sees them.
 
 use super::fitness::ReachedNode;
-use crate::id::{NodeId, ShardId};
+use crate::base::id::{NodeId, ShardId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -5,11 +5,11 @@ use super::{
     DAMAGE_BYTES_MAX, FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SHOWN_MAX,
     SiblingEntry, SlotEntry,
 };
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
+use crate::base::id::{Dot, OriginId};
+use crate::base::name::Member;
+use crate::base::path::Path;
 use crate::cell::{Cell, Head, Sibling, Slot, SlotId};
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
-use crate::id::{Dot, OriginId};
-use crate::name::Member;
-use crate::path::Path;
 use crate::version_vector::VersionVector;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -219,9 +219,9 @@ mod tests {
     use super::super::tests::{A, dot, member, path, register};
     use super::super::{VALUES_SHOWN_BYTES_MAX, siblings};
     use super::*;
+    use crate::base::expiry::ClusterTime;
+    use crate::base::name::ContentType;
     use crate::cell::{Blob, RunningTotal, Type};
-    use crate::expiry::ClusterTime;
-    use crate::name::ContentType;
     use alloc::vec;
     use proptest::prelude::*;
 

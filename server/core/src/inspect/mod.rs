@@ -12,12 +12,12 @@
 
 mod bytes;
 
+use crate::base::codec::Encode;
+use crate::base::expiry::Generation;
+use crate::base::id::Dot;
+use crate::base::name::Member;
+use crate::base::path::{Path, PathKind, ROOT};
 use crate::cell::{Blob, Cell, Head, Register, Sibling, Slot, SlotId};
-use crate::codec::Encode;
-use crate::expiry::Generation;
-use crate::id::Dot;
-use crate::name::Member;
-use crate::path::{Path, PathKind, ROOT};
 use crate::replica::read::MEMBERS_READ_MAX;
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
@@ -458,13 +458,13 @@ fn member_dots<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::expiry::ClusterTime;
+    use crate::base::hlc::Hlc;
+    use crate::base::id::{OriginId, ShardId};
+    use crate::base::name::{Bucket, ContentType, Key};
+    use crate::base::path::Field;
     use crate::cell::{Register, RunningTotal};
-    use crate::expiry::ClusterTime;
-    use crate::hlc::Hlc;
-    use crate::id::{OriginId, ShardId};
     use crate::merkle::{CountProgress, Seed};
-    use crate::name::{Bucket, ContentType, Key};
-    use crate::path::Field;
     use crate::range_tombstones::{LiveRows, RangeTombstones};
     use crate::rows::{CellWriter, KeyRef, Origins, Tally};
     use crate::storage::{Batch, MemStorage, Read, Space, Storage, Visit};

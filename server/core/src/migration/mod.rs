@@ -15,13 +15,13 @@ mod values;
 mod policies;
 mod salvaged;
 
-use crate::codec::Encode as _;
+use crate::base::codec::Encode as _;
+use crate::base::id::{NodeId, OriginId};
+use crate::base::version::FORMAT;
 use crate::coordinator::{ClusterMember, Coordinator, Role, Site, VoterId, VoterState};
-use crate::id::{NodeId, OriginId};
 use crate::node::{Config, OpenError};
 use crate::rows::{self, ScanLimit};
 use crate::storage::{Batch, Overlay, Read, Space, StorageError};
-use crate::version::FORMAT;
 use alloc::vec::Vec;
 
 pub use salvaged::AnyFormat;

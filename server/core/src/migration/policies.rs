@@ -5,12 +5,12 @@
 //! deltas, and a node that is migrated late brings back no policy that was deleted meanwhile. Nodes
 //! with different policies make concurrent deltas, in which the later default wins.
 
+use crate::base::hlc::Hlc;
+use crate::base::id::{Dot, OriginId};
+use crate::base::name::{Bucket, Key};
+use crate::base::path::Path;
 use crate::delta::{self, Change, Delta, Effect};
-use crate::hlc::Hlc;
-use crate::id::{Dot, OriginId};
-use crate::name::{Bucket, Key};
 use crate::node::Config;
-use crate::path::Path;
 use crate::replica::{Draft, Replica, ReplicaConfig, StoredReplica};
 use crate::rows::{self, Origins, RowContent};
 use crate::storage::{Batch, Read, Space, StorageError};

@@ -1,7 +1,7 @@
 //! The salvage of a database that was found damaged before or during its migration.
 
 use super::values;
-use crate::codec::Encode as _;
+use crate::base::codec::Encode as _;
 use crate::delta::Delta;
 use crate::rows;
 use crate::storage::{Look, Read, Space, StorageError, Visit};

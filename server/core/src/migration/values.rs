@@ -6,15 +6,15 @@
 //!
 //! The numbers in this file are those of format 4. They never change.
 
+use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode as _, Reader};
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
+use crate::base::idempotency::ReceiptChange;
+use crate::base::name::Bucket;
+use crate::base::path::Path;
 use crate::cell::{Head, SLOT_SEEN_BYTES_MIN, SlotSeen, Type};
-use crate::codec::{self, DOT_BYTES_MIN, DecodeError, Encode as _, Reader};
 use crate::context::Context;
 use crate::delta::Delta;
-use crate::hlc::Hlc;
-use crate::id::Dot;
-use crate::idempotency::ReceiptChange;
-use crate::name::Bucket;
-use crate::path::Path;
 use crate::rows;
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
@@ -205,8 +205,8 @@ impl<'a> Copier<'_, 'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::id::{OriginId, ShardId};
     use crate::context::Seen;
-    use crate::id::{OriginId, ShardId};
     use crate::rows::StoredStatus;
     use crate::storage::{Batch, MemStorage, Storage as _};
     use crate::version_vector::VersionVector;

@@ -1,11 +1,11 @@
 //! The configuration of a node: limits and times.
 
 use super::replication::freshness::POLL_MS;
+use crate::base::name::ShardCount;
+use crate::base::planted::Planted;
 use crate::coordinator::{CoordinatorConfig, Role};
 use crate::merkle::Seed;
-use crate::name::ShardCount;
 use crate::parking::PARKED_BYTES_MAX;
-use crate::planted::Planted;
 use crate::strong::StrongLimits;
 
 /// The configuration of a node.

@@ -29,12 +29,12 @@ mod rights;
 mod clients;
 mod queues;
 
+use crate::base::hlc::Clock;
+use crate::base::id::{NodeId, OriginId, ShardId};
+use crate::base::planted::PLANTED_BUGS;
 use crate::coordinator::Coordinator;
 use crate::delta::Delta;
-use crate::hlc::Clock;
-use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::Message;
-use crate::planted::PLANTED_BUGS;
 use crate::replica::{Draft, Replica};
 use crate::room::BusyWorkers;
 use crate::rows::{self, KeyRef, Origins};

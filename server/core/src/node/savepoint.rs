@@ -2,8 +2,8 @@
 
 use super::Node;
 use super::shard::Shards;
-use crate::hlc::Clock;
-use crate::id::ShardId;
+use crate::base::hlc::Clock;
+use crate::base::id::ShardId;
 use smallvec::SmallVec;
 
 /// The state of the node before some writes. The batch and the written replicas have savepoints of

@@ -1,11 +1,11 @@
 //! The interface between a node and its shell: inputs, outputs, turns, and errors of an opening.
 
 use super::{AtomicBatch, Freshness, HomeState, Members, Reply, Request, Wait, Waited};
+use crate::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
+use crate::base::placement_name::PlacementName;
 use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::delta::Delta;
-use crate::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use crate::message::Message;
-use crate::placement_name::PlacementName;
 use crate::publication::Publication;
 use crate::room::Room;
 use crate::storage::{Batch, StorageError};

@@ -7,13 +7,13 @@
 use super::cluster::membership::Membership;
 use super::recovery::open_repairs::{Repair, RepairSource};
 use super::upkeep::purge_round::{PurgeRound, Purges};
-use crate::id::{NodeId, OriginId, ShardId};
+use crate::base::id::{NodeId, OriginId, ShardId};
+use crate::base::shard_table::ShardTable;
 use crate::message::Message;
 use crate::node::Output;
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
 use crate::room::{Backlog, Room};
-use crate::shard_table::ShardTable;
 use crate::storage::Batch;
 use crate::version_vector::{Anchor, VersionVector};
 use alloc::boxed::Box;

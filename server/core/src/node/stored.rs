@@ -1,13 +1,13 @@
 //! The state that a node reads from its disk when it opens.
 
 use super::Config;
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{OriginId, ShardId};
+use crate::base::shard_table::ShardRanges;
 use crate::coordinator::Coordinator;
 use crate::delta_log::{self, LogRanges};
-use crate::expiry::ClusterTime;
-use crate::id::{OriginId, ShardId};
 use crate::replica::StoredReplica;
 use crate::rows::{self, LogRange, StoredStatus};
-use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Read, StorageError};
 use crate::strong::Strong;
 use alloc::collections::BTreeMap;

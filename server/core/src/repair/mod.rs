@@ -26,8 +26,8 @@ mod source;
 mod receiver;
 mod wire;
 
-use crate::id::ShardId;
-use crate::name::ShardCount;
+use crate::base::id::ShardId;
+use crate::base::name::ShardCount;
 use crate::rows::{self, RowContent};
 use crate::storage::Space;
 use crate::version_vector::VersionVector;

@@ -3,8 +3,8 @@
 
 use super::KNOWN_BYTES_MAX;
 use super::wire::{CanonicalRow, Leaves, RepairRequest, RepairResponse, RowKey};
+use crate::base::id::ShardId;
 use crate::frontier::Frontier;
-use crate::id::ShardId;
 use crate::merkle::{FANOUT, LEVELS, NodeIndex, Seed, Tree, short};
 use crate::rows::{self, Origins};
 use crate::storage::{Snapshot, Space, StorageError};

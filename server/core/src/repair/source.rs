@@ -1,8 +1,8 @@
 //! The source of a repair, which responds from a snapshot.
 
 use super::wire::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
+use crate::base::id::ShardId;
 use crate::frontier::Frontier;
-use crate::id::ShardId;
 use crate::merkle::{LEAVES, NodeIndex, Seed, Tree, short};
 use crate::replica::Replica;
 use crate::rows::{self, Origins};

@@ -1,6 +1,6 @@
 //! The requests and responses of a repair, and their encoding.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::frontier::Frontier;
 use crate::merkle::{FANOUT, LEVELS, NodeIndex};
 use crate::storage::Space;

@@ -1,10 +1,10 @@
 //! The anchors of a replica, which take the place of old origins in version vectors.
 
 use super::Replica;
+use crate::base::id::Dot;
+use crate::base::idempotency::ReceiptChange;
 use crate::context::Context;
 use crate::delta::Delta;
-use crate::id::Dot;
-use crate::idempotency::ReceiptChange;
 use crate::rows;
 use crate::storage::Batch;
 use crate::version_vector::{Anchor, AnchorRecord, Anchors, VersionVector};

@@ -3,10 +3,10 @@
 //! hide.
 
 use super::Draft;
+use crate::base::expiry::Generation;
+use crate::base::id::ShardId;
 use crate::cell::{Cell, Sibling};
 use crate::counts::{Counted, Coverage, KeyCounts, Weight};
-use crate::expiry::Generation;
-use crate::id::ShardId;
 use crate::rows::{self, CellWriter, CountedRow, HeadRow, KeyRef, Reweighed, RowContent, Tally};
 use crate::storage::{Overlay, Read, Space, StorageError};
 use crate::wipes::{WipedRows, Wipes};

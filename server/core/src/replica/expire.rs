@@ -5,13 +5,13 @@
 
 use super::write::Author;
 use super::{Draft, Replica};
+use crate::base::expiry::{ClusterTime, Generation};
+use crate::base::id::Dot;
+use crate::base::name::{Bucket, Key};
+use crate::base::path::Path;
+use crate::base::planted::Bug;
 use crate::cell::{Slot, SlotId};
 use crate::delta::{self, Change, Delta, Effect, SlotEnd};
-use crate::expiry::{ClusterTime, Generation};
-use crate::id::Dot;
-use crate::name::{Bucket, Key};
-use crate::path::Path;
-use crate::planted::Bug;
 use crate::range_tombstones::{LiveRows, RANGE_TOMBSTONES_MAX};
 use crate::rows::{self, KeyRef, Leftover};
 use crate::storage::StorageError;

@@ -15,12 +15,12 @@
 
 use super::receipts::{Receipts, RepairedIncrements};
 use super::{Draft, Replica, ReplicaStatus};
+use crate::base::expiry::ClusterTime;
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
+use crate::base::planted::Bug;
 use crate::cell::{Cell, Head, SlotId};
-use crate::expiry::ClusterTime;
 use crate::frontier::Frontier;
-use crate::hlc::Hlc;
-use crate::id::Dot;
-use crate::planted::Bug;
 use crate::rows::{self, KeyRef, RowContent, ScanLimit, StagedRow, StoredStatus};
 use crate::storage::StorageError;
 use crate::version_vector::VersionVector;

@@ -37,14 +37,14 @@ use savepoint::Savepoint;
 pub(crate) use upkeep::RetainedDelta;
 use wipe::WipeProgress;
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{Dot, OriginId, Seq, ShardId};
+use crate::base::planted::{Bug, Planted};
 use crate::counts::Coverage;
 use crate::delta::Delta;
 use crate::delta_log::Reach;
-use crate::expiry::ClusterTime;
 use crate::frontier::Frontier;
-use crate::id::{Dot, OriginId, Seq, ShardId};
 use crate::merkle::{CountProgress, Seed, Tree};
-use crate::planted::{Bug, Planted};
 use crate::range_tombstones::{LiveRows, RangeTombstone, RangeTombstones, TombstoneScope};
 use crate::rows::{self, Origins, StoredStatus, Tally, VisitContent};
 use crate::storage::{Batch, Read, Space, StorageError};

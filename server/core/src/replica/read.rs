@@ -1,12 +1,12 @@
 //! Reading a key. Requests within a turn and HTTP threads with a published snapshot use the same
 //! function.
 
+use crate::base::id::Dot;
+use crate::base::name::Member;
+use crate::base::path::{Field, Path, PathKind};
 use crate::cell::{Cell, Sibling, Type};
 use crate::context::{Context, Seen};
 use crate::group_record::GroupName;
-use crate::id::Dot;
-use crate::name::Member;
-use crate::path::{Field, Path, PathKind};
 use crate::rows;
 use crate::storage::StorageError;
 use crate::types::bounded::Rights;

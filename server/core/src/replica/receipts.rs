@@ -2,11 +2,11 @@
 //! [`crate::receipt`].
 
 use super::edit::Edit;
+use crate::base::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
+use crate::base::name::{Bucket, Key};
+use crate::base::path::Path;
 use crate::cell::{Cell, Slot, SlotId};
 use crate::delta::Delta;
-use crate::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
-use crate::name::{Bucket, Key};
-use crate::path::Path;
 use crate::receipt::{Double, Receipt};
 use crate::rows::{self, KeyRef, RowContent};
 use crate::storage::{Space, StorageError};

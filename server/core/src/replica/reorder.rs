@@ -4,12 +4,12 @@
 //! purge or the first count.
 
 use super::edit::Edit;
+use crate::base::expiry::Generation;
+use crate::base::path::{Field, Path, PathKind};
 use crate::counts::{Coverage, Weight};
 use crate::delta::Spared;
-use crate::expiry::Generation;
 use crate::order::{Forest, OrderTree, Placed};
 use crate::order_tree::Pages;
-use crate::path::{Field, Path, PathKind};
 use crate::rows::{self, KeyRef, Reweighed};
 use crate::score::{Place, Score};
 use crate::storage::{Read, Space, StorageError};

@@ -5,13 +5,13 @@
 //! the wipe had seen from its former slots.
 
 use super::{Gate, Replica, ReplicaStatus};
+use crate::base::expiry::Generation;
+use crate::base::id::Dot;
+use crate::base::name::Key;
+use crate::base::path::Path;
 use crate::cell::{RunningTotal, Slot, SlotId};
 use crate::context::Seen;
 use crate::delta::{Delta, Effect, SlotEnd};
-use crate::expiry::Generation;
-use crate::id::Dot;
-use crate::name::Key;
-use crate::path::Path;
 use crate::rows::{self, FormerSlot, KeyRef, Origins, RowContent, WipeRow};
 use crate::storage::{Read, Space, StorageError};
 use crate::version_vector::VersionVector;

@@ -3,11 +3,11 @@
 
 use super::wipe::WipeProgress;
 use super::{Draft, Replica, ReplicaStatus, StoredReplica};
+use crate::base::id::{Dot, OriginId, ShardId};
 use crate::counts::Coverage;
 use crate::delta::Delta;
 use crate::delta_log::{self, Cut};
 use crate::frontier::Frontier;
-use crate::id::{Dot, OriginId, ShardId};
 use crate::merkle::{CountProgress, Tree};
 use crate::range_tombstones::RangeTombstones;
 use crate::rows::{self, KeptTree, LogRange, Origins, Remove, ScanLimit, StoredStatus};

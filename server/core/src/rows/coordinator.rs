@@ -2,7 +2,7 @@
 
 use super::keys;
 use super::sealed::{open_row, put_row};
-use crate::codec::{DecodeError, Reader};
+use crate::base::codec::{DecodeError, Reader};
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 

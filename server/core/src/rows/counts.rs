@@ -2,12 +2,12 @@
 
 use super::keys::{self, KeyRef, META_COUNTS};
 use super::sealed::{get_row, put_row};
+use crate::base::codec::{self, DecodeError, Encode as _, Reader};
+use crate::base::expiry::Generation;
+use crate::base::id::ShardId;
+use crate::base::name::Bucket;
 use crate::cell::SlotId;
-use crate::codec::{self, DecodeError, Encode as _, Reader};
 use crate::counts::{Counted, Coverage, KeyCounts};
-use crate::expiry::Generation;
-use crate::id::ShardId;
-use crate::name::Bucket;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 

@@ -6,9 +6,9 @@
 
 use super::keys::{self, META_EXPIRY};
 use super::sealed::{corrupt, put_row};
-use crate::expiry::ClusterTime;
-use crate::id::ShardId;
-use crate::name::{Bucket, Key};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::ShardId;
+use crate::base::name::{Bucket, Key};
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -4,8 +4,8 @@ use super::cells::decode_count;
 use super::keys::KeyRef;
 use super::origins::Origins;
 use super::sealed::get_row;
+use crate::base::codec::{DecodeError, Reader};
 use crate::cell::{Cell, Sibling, Type};
-use crate::codec::{DecodeError, Reader};
 use crate::storage::{Read, StorageError};
 
 /// Reads the head of a key or field. It is empty if there is none.

@@ -3,11 +3,11 @@
 //!
 //! This is one file because no two kinds of rows may have the same key, which shows side by side.
 
+use crate::base::id::{Dot, OriginId, ShardId};
+use crate::base::idempotency::{IdempotencyKey, KeyedRequest};
+use crate::base::name::{Bucket, Key, Member, with_joined};
+use crate::base::path::{Field, Path, PathKind, ROOT};
 use crate::cell::SlotId;
-use crate::id::{Dot, OriginId, ShardId};
-use crate::idempotency::{IdempotencyKey, KeyedRequest};
-use crate::name::{Bucket, Key, Member, with_joined};
-use crate::path::{Field, Path, PathKind, ROOT};
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
 

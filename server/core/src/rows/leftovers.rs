@@ -7,11 +7,11 @@
 use super::cells::{CellWriter, scan_shard};
 use super::keys::{self, KeyRef, META_INDEXED, META_LEFTOVER};
 use super::sealed::{corrupt, open_row, put_row};
+use crate::base::codec::Encode;
+use crate::base::id::ShardId;
+use crate::base::name::{Bucket, Key};
+use crate::base::path::Path;
 use crate::cell::{Slot, SlotId};
-use crate::codec::Encode;
-use crate::id::ShardId;
-use crate::name::{Bucket, Key};
-use crate::path::Path;
 use crate::storage::{Batch, Overlay, Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

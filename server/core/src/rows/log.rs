@@ -4,13 +4,13 @@
 use super::keys;
 use super::sealed::{CHECKSUM_BYTES, corrupt, open_row, put_row};
 use super::tally::Tally;
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::hlc::Hlc;
+use crate::base::id::{Dot, OriginId, Seq, ShardId};
+use crate::base::name::ShardCount;
+use crate::base::version::FORMAT;
 use crate::delta::Delta;
-use crate::hlc::Hlc;
-use crate::id::{Dot, OriginId, Seq, ShardId};
-use crate::name::ShardCount;
 use crate::storage::{Batch, Read, Space, StorageError};
-use crate::version::FORMAT;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

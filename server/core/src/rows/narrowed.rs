@@ -2,9 +2,9 @@
 
 use super::counts::entry;
 use super::keys::{self, KeyRef};
+use crate::base::expiry::Generation;
+use crate::base::path::PathKind;
 use crate::counts::{Counted, KeyCounts};
-use crate::expiry::Generation;
-use crate::path::PathKind;
 use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

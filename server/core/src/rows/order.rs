@@ -3,9 +3,9 @@
 
 use super::counts::{PAGE, PLACED, row};
 use super::sealed::{get_row, put_row};
-use crate::codec::{self, Encode};
+use crate::base::codec::{self, Encode};
+use crate::base::path::PathKind;
 use crate::order::{Page, PageId, Placed};
-use crate::path::PathKind;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 

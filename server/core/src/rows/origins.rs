@@ -3,8 +3,8 @@
 
 use super::keys::{self, origin_row};
 use super::sealed::{corrupt, open_row, put_row};
-use crate::codec::{self, DecodeError, Reader};
-use crate::id::{Dot, OriginId};
+use crate::base::codec::{self, DecodeError, Reader};
+use crate::base::id::{Dot, OriginId};
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

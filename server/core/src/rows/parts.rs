@@ -2,10 +2,10 @@
 
 use super::keys::{self, KeyRef};
 use super::sealed::open_row;
+use crate::base::codec::Encode;
+use crate::base::path::PathKind;
 use crate::cell::{Slot, Type};
-use crate::codec::Encode;
 use crate::counts::{Counted, GroupTotals};
-use crate::path::PathKind;
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -2,12 +2,12 @@
 
 use super::keys::{self, KeyRef};
 use super::sealed::{corrupt, open_row, put_row};
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::expiry::Generation;
+use crate::base::id::{Dot, ShardId};
+use crate::base::name::{Bucket, Key};
+use crate::base::path::Path;
 use crate::context::Seen;
-use crate::expiry::Generation;
-use crate::id::{Dot, ShardId};
-use crate::name::{Bucket, Key};
-use crate::path::Path;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};

@@ -4,10 +4,10 @@
 use super::cells::{CellWriter, RowContent, get_cell};
 use super::keys::{self, KeyRef};
 use super::sealed::{corrupt, open_row, put_row};
+use crate::base::codec::{self, Encode as _};
+use crate::base::id::ShardId;
+use crate::base::idempotency::{IdempotencyKey, KeyedRequest};
 use crate::cell::{Cell, Slot, SlotId};
-use crate::codec::{self, Encode as _};
-use crate::id::ShardId;
-use crate::idempotency::{IdempotencyKey, KeyedRequest};
 use crate::receipt::{Double, Receipt};
 use crate::rows::Origins;
 use crate::storage::{Batch, Read, Space, StorageError};

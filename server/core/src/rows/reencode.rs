@@ -3,13 +3,13 @@
 
 use super::anchors::{anchor_records, anchored};
 use super::*;
-use crate::codec::DecodeError;
-use crate::expiry::ClusterTime;
-use crate::id::{Dot, OriginId, ShardId};
+use crate::base::codec::DecodeError;
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{Dot, OriginId, ShardId};
+use crate::base::name::{Bucket, ShardCount};
+use crate::base::path::{PathKind, ROOT};
 use crate::merkle::{CountProgress, Seed};
-use crate::name::{Bucket, ShardCount};
 use crate::order::PageId;
-use crate::path::{PathKind, ROOT};
 use crate::storage::{Batch, MemStorage, Read as _, Space, Storage as _, StorageError};
 use crate::version_vector::VersionVector;
 use alloc::vec::Vec;

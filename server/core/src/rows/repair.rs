@@ -3,9 +3,9 @@
 
 use super::keys;
 use super::sealed::{corrupt, open_row, put_row};
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::{Dot, ShardId};
 use crate::delta::Delta;
-use crate::id::{Dot, ShardId};
 use crate::merkle::{LEAVES, NodeIndex, Tree};
 use crate::storage::{Batch, Read, Space, StorageError, prefix_end};
 use crate::version_vector::{Anchors, VersionVector};

@@ -2,8 +2,8 @@
 
 use super::keys;
 use super::sealed::{get_row, put_row};
-use crate::codec::{self, DecodeError, Reader};
-use crate::placement_name::PlacementName;
+use crate::base::codec::{self, DecodeError, Reader};
+use crate::base::placement_name::PlacementName;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
 //! Checksums of rows. They cover key and value, so that a flipped bit, or a value that belongs to
 //! another key, is detected.
 
-use crate::codec::{DecodeError, Reader};
+use crate::base::codec::{DecodeError, Reader};
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3;

@@ -2,8 +2,8 @@
 
 use super::keys;
 use super::sealed::{get_row, put_row};
-use crate::codec::{self, DecodeError, Encode as _, Reader};
-use crate::id::ShardId;
+use crate::base::codec::{self, DecodeError, Encode as _, Reader};
+use crate::base::id::ShardId;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -2,9 +2,9 @@
 
 use super::keys;
 use super::sealed::{get_row, put_row};
-use crate::codec::{self, DecodeError, Reader};
-use crate::expiry::ClusterTime;
-use crate::id::NodeId;
+use crate::base::codec::{self, DecodeError, Reader};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::NodeId;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

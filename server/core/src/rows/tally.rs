@@ -1,10 +1,10 @@
 //! The changes that a step makes to the Merkle tree, to the size of the log and to the counts.
 
 use super::keys;
+use crate::base::expiry::ClusterTime;
+use crate::base::path::PathKind;
 use crate::counts::Weight;
-use crate::expiry::ClusterTime;
 use crate::merkle::{CountProgress, NodeIndex, Seed};
-use crate::path::PathKind;
 use crate::storage::Space;
 use alloc::vec::Vec;
 use smallvec::SmallVec;

@@ -2,9 +2,9 @@
 
 use super::keys;
 use super::sealed::{open_row, put_row};
-use crate::codec::Encode;
+use crate::base::codec::Encode;
+use crate::base::version::Version;
 use crate::storage::{Batch, Read, Space, StorageError};
-use crate::version::Version;
 
 const ROW: [u8; 1] = [keys::META_VERSION];
 

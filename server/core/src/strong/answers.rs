@@ -11,8 +11,8 @@ use super::request::{
 };
 use super::rows;
 use super::store::Halt;
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::idempotency::IdempotencyKey;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::idempotency::IdempotencyKey;
 use crate::storage::StorageError;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};

@@ -2,10 +2,10 @@
 
 use super::request::{ListedEntry, Revision, StrongEntry, StrongPage};
 use super::rows::{self, Area, Header};
-use crate::codec::Encode;
+use crate::base::codec::Encode;
+use crate::base::name::{Bucket, Key};
 use crate::coordinator::Lineage;
 use crate::listing::{Position, Query};
-use crate::name::{Bucket, Key};
 use crate::round::Round;
 use crate::storage::{Read, StorageError, prefix_end};
 use alloc::vec::Vec;

@@ -2,7 +2,7 @@
 
 use super::request::Revision;
 use super::rows::{Area, TOTALS, Totals};
-use crate::codec::Encode;
+use crate::base::codec::Encode;
 use crate::round::{Round, RowChange};
 use crate::storage::{Batch, Overlay, StorageError};
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
 //! The messages with calls that this run has had. A message that comes twice must not apply its
 //! writes twice.
 
-use crate::id::OriginId;
+use crate::base::id::OriginId;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of messages that are remembered of one run. Earlier ones count as duplicates.

@@ -4,10 +4,10 @@ use super::request::{
     KeyAction, KeyOperation, KeyOutcome, LeaseId, ListedEntry, Owner, Precondition, StrongAnswer, StrongCall,
     StrongEntry, StrongError, StrongPage, StrongReply, StrongRequest, StrongValue,
 };
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::idempotency::IdempotencyKey;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::idempotency::IdempotencyKey;
+use crate::base::name::{Bucket, ContentType, Key};
 use crate::listing::{Position, Query};
-use crate::name::{Bucket, ContentType, Key};
 use alloc::vec::Vec;
 
 /// The errors without a position, by their tags. New ones go at the end.

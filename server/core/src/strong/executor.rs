@@ -12,7 +12,7 @@ use super::rows::{self, LeaseRow};
 use super::store::{Halt, QueueHeads, Store};
 use super::waiters::{LeaderCall, ReplyAddress, Waiters};
 use super::wire::Verdict;
-use crate::codec::Encode;
+use crate::base::codec::Encode;
 use crate::room::Room;
 use crate::round::Round;
 use crate::storage::StorageError;

@@ -8,7 +8,7 @@
 
 use super::request::{StrongAnswer, StrongCall, StrongError};
 use super::wire::{self, CallAttempt, ForwardedCall, ForwardedCalls, Verdict};
-use crate::id::{NodeId, OriginId, RequestId};
+use crate::base::id::{NodeId, OriginId, RequestId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -1,6 +1,6 @@
 //! The limits of the store, and the circumstances of a round.
 
-use crate::planted::Planted;
+use crate::base::planted::Planted;
 use crate::room::Room;
 use core::ops::RangeInclusive;
 

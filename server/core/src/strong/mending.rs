@@ -2,7 +2,7 @@
 
 use super::request::{LEASE_TTL_MS, StrongEntry};
 use super::rows::{self, Area, LeaseRow};
-use crate::codec::Encode;
+use crate::base::codec::Encode;
 use crate::round::RowChange;
 use crate::storage::StorageError;
 use alloc::vec::Vec;

@@ -35,9 +35,9 @@ mod leading;
 #[cfg(feature = "fuzzing")]
 pub mod reencode;
 
+use crate::base::id::{NodeId, OriginId, RequestId};
+use crate::base::planted::Planted;
 use crate::coordinator::{ClusterError, Coordinator, CopyFacts, Lineage, StoreRecovery};
-use crate::id::{NodeId, OriginId, RequestId};
-use crate::planted::Planted;
 use crate::room::Room;
 use crate::storage::{Batch, Disk, Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};

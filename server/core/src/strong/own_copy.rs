@@ -6,7 +6,7 @@ use super::mending;
 use super::request::Revision;
 use super::rows::{self, AREA_PREFIX_BYTES, AreaId, Header, TOTALS, Totals};
 use super::wire::CopyPart;
-use crate::codec::Encode;
+use crate::base::codec::Encode;
 use crate::coordinator::Lineage;
 use crate::round::Round;
 use crate::rows::META_STRONG;

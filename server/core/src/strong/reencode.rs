@@ -4,7 +4,7 @@
 use super::answers::StoredAnswer;
 use super::request::StrongEntry;
 use super::rows::{Header, LeaseRow, Totals};
-use crate::codec::{DecodeError, Encode, Reader};
+use crate::base::codec::{DecodeError, Encode, Reader};
 use crate::coordinator::AcceptedRound;
 use crate::round::Round;
 use alloc::vec::Vec;

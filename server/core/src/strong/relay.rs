@@ -4,7 +4,7 @@
 use super::request::StrongAnswer;
 use super::waiters::ReplyAddress;
 use super::wire::Verdict;
-use crate::id::RequestId;
+use crate::base::id::RequestId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

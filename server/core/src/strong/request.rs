@@ -1,8 +1,8 @@
 //! Requests for strong keys and leases, and their answers.
 
-use crate::idempotency::IdempotencyKey;
+use crate::base::idempotency::IdempotencyKey;
+use crate::base::name::{Bucket, ContentType, Key};
 use crate::listing::{Position, Query};
-use crate::name::{Bucket, ContentType, Key};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 

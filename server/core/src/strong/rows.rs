@@ -15,11 +15,11 @@
 //! All copies at one revision have the same rows, except for the history (07).
 
 use super::request::{LeaseId, Owner, Revision, StrongEntry};
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::SEQ_MAX;
+use crate::base::idempotency::IdempotencyKey;
+use crate::base::name::{Bucket, Key};
 use crate::coordinator::Lineage;
-use crate::id::SEQ_MAX;
-use crate::idempotency::IdempotencyKey;
-use crate::name::{Bucket, Key};
 use crate::rows::{META_STRONG, META_STRONG_HEADER, open_row, seal};
 use crate::storage::{Batch, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;

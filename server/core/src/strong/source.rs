@@ -4,7 +4,7 @@ use super::copy;
 use super::request::Revision;
 use super::rows::{self, Header};
 use super::wire::{CopyPart, StrongContent};
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::round::RowChange;
 use crate::storage::{Batch, Disk, Overlay, Snapshot, StorageError};
 use alloc::collections::BTreeMap;

@@ -10,9 +10,9 @@ use super::request::{
     StrongReply, StrongRequest, StrongValue,
 };
 use super::rows::{self, LeaseRow};
-use crate::codec::Encode;
-use crate::name::{Bucket, Key};
-use crate::planted::Bug;
+use crate::base::codec::Encode;
+use crate::base::name::{Bucket, Key};
+use crate::base::planted::Bug;
 use crate::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;

@@ -2,9 +2,9 @@
 
 use super::request::{LeaseId, Revision, StrongAnswer, StrongCall};
 use super::rows::{number, put_numbers};
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::{OriginId, RequestId};
 use crate::coordinator::Lineage;
-use crate::id::{OriginId, RequestId};
 use crate::room::Room;
 use crate::round::{Round, RowChange};
 use alloc::sync::Arc;

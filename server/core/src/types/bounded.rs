@@ -5,11 +5,11 @@
 
 use super::counter::Slots;
 use super::{Refusal, Stamp, View};
+use crate::base::id::NodeId;
+use crate::base::path::{Field, Path, PathKind};
+use crate::base::planted::{Bug, Planted};
 use crate::cell::{Slot, SlotId, SlotSeen, SlotUnit};
 use crate::delta::{self, Effect};
-use crate::id::NodeId;
-use crate::path::{Field, Path, PathKind};
-use crate::planted::{Bug, Planted};
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -10,12 +10,12 @@
 //! knows that it is spent.
 
 use super::{Refusal, Stamp, View, head_if_missing};
+use crate::base::expiry::Generation;
+use crate::base::id::Dot;
 use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit, TOTAL_MAX};
 use crate::context::Context;
 use crate::decimal::Decimal;
 use crate::delta::Effect;
-use crate::expiry::Generation;
-use crate::id::Dot;
 use crate::receipt::Double;
 use crate::rows::{self, KeyRef};
 use crate::storage::{Read, StorageError};

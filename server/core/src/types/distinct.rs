@@ -5,10 +5,10 @@
 
 use super::elements::replacement;
 use super::{Stamp, Target, View, head_if_missing};
+use crate::base::name::ContentType;
+use crate::base::path::{Field, Path, PathKind};
 use crate::cell::{Blob, Cell, Head, Sibling};
 use crate::delta::{self, Effect};
-use crate::name::ContentType;
-use crate::path::{Field, Path, PathKind};
 use crate::sketch::{PARTS, Sketch};
 use crate::storage::StorageError;
 use alloc::vec::Vec;

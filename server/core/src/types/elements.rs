@@ -4,12 +4,12 @@
 
 use super::ordered::{Ordered, SORTED_MAX};
 use super::{Stamp, View, register, removes_dot};
+use crate::base::expiry::Generation;
+use crate::base::path::{Field, Path, PathKind};
 use crate::cell::{Blob, Cell, Head, Register, Sibling};
 use crate::context::Context;
 use crate::delta::Effect;
-use crate::expiry::Generation;
 use crate::item_id::End;
-use crate::path::{Field, Path, PathKind};
 use crate::rows::{self, KeyRef, Origins};
 use crate::score::Place;
 use crate::storage::{Read, StorageError};

@@ -8,13 +8,13 @@
 //!   stay for ever.
 
 use super::{extremum, flag, multi, register, removed_heads};
+use crate::base::expiry::{ClusterTime, Generation};
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
+use crate::base::path::Path;
 use crate::cell::{Cell, Head, Register, Sibling, Type};
 use crate::delta::{self, Effect};
-use crate::expiry::{ClusterTime, Generation};
-use crate::hlc::Hlc;
-use crate::id::Dot;
 use crate::lives;
-use crate::path::Path;
 use alloc::vec::Vec;
 
 /// The life of a key in which a write takes part.

@@ -3,9 +3,9 @@
 //! An observation replaces the numbers that it exceeds. An observation that exceeds none changes
 //! nothing and creates no delta. So it does not protect the key from a concurrent DELETE.
 
+use crate::base::id::Dot;
 use crate::cell::{Cell, Head, Sibling, Type};
 use crate::delta::Effect;
-use crate::id::Dot;
 use alloc::vec::Vec;
 
 /// Returns the highest or lowest number, or `None` if there is none of this type.

@@ -5,10 +5,10 @@
 //! not seen survives, and a concurrent removal of the flag leaves nothing of a disable.
 
 use super::removes_dot;
+use crate::base::id::Dot;
 use crate::cell::{Cell, Head, Sibling};
 use crate::context::Context;
 use crate::delta::Effect;
-use crate::id::Dot;
 use alloc::vec::Vec;
 
 /// One operation on a flag.

@@ -6,11 +6,11 @@
 
 use super::elements::{Elements, ElementsEdit};
 use super::{Stamp, View};
+use crate::base::name::ContentType;
+use crate::base::path::{Path, PathKind};
 use crate::cell::Blob;
 use crate::delta::Effect;
 use crate::group_record::{GroupFact, GroupList, GroupName, GroupRecord, OWNED, split_name};
-use crate::name::ContentType;
-use crate::path::{Path, PathKind};
 use crate::score::Place;
 use crate::storage::{StorageError, prefix_end};
 use crate::stream_entry::EntryId;

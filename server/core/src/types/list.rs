@@ -8,13 +8,13 @@
 use super::elements::{Elements, ElementsEdit, Removal};
 use super::ordered::{RankQuery, RankWindow};
 use super::{Failure, Refusal, Stamp, Target, View, head_if_missing, partial_context, removes_dot};
+use crate::base::hlc::Hlc;
+use crate::base::id::{Dot, OriginId};
+use crate::base::path::{Path, PathKind};
+use crate::base::planted::{Bug, Planted};
 use crate::cell::{Blob, Head, VALUE_BYTES_MAX};
 use crate::delta::{self, Effect};
-use crate::hlc::Hlc;
-use crate::id::{Dot, OriginId};
 use crate::item_id::{End, ItemId, StepTag};
-use crate::path::{Path, PathKind};
-use crate::planted::{Bug, Planted};
 use crate::score::Place;
 use crate::storage::StorageError;
 use alloc::vec::Vec;

@@ -32,16 +32,16 @@ pub(crate) mod trim;
 
 pub use refusal::{Failure, Refusal};
 
+use crate::base::expiry::{ClusterTime, Generation};
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
+use crate::base::name::{ContentType, Member};
+use crate::base::path::{Field, Path};
 use crate::cell::{Blob, Cell, Head, Sibling, Type, VALUE_BYTES_MAX};
 use crate::context::{Context, Seen};
 use crate::counts::{Counted, KeyCounts};
 use crate::delta::Effect;
-use crate::expiry::{ClusterTime, Generation};
-use crate::hlc::Hlc;
-use crate::id::Dot;
 use crate::json::Json;
-use crate::name::{ContentType, Member};
-use crate::path::{Field, Path};
 use crate::range_tombstones::LiveRows;
 use crate::rows::{self, HeadRow, KeyRef, Origins, Parts};
 use crate::sketch::Sketch;

@@ -9,12 +9,12 @@ use super::set::SetOp;
 use super::sorted::SortedOp;
 use super::stream::StreamOp;
 use super::{Refusal, Write};
+use crate::base::name::Member;
+use crate::base::path::Path;
 use crate::cell::Type;
 use crate::decimal::Decimal;
 use crate::item_id::End;
 use crate::json::{Json, JsonKind};
-use crate::name::Member;
-use crate::path::Path;
 use crate::sketch::Sketch;
 use alloc::vec::Vec;
 

@@ -1,9 +1,9 @@
 //! The elements of a sorted set, list or stream in their order.
 
 use super::View;
+use crate::base::path::PathKind;
 use crate::order::OrderTree;
 use crate::order_tree::Pages;
-use crate::path::PathKind;
 use crate::score::{Place, Score};
 use crate::storage::StorageError;
 use alloc::vec::Vec;

@@ -12,10 +12,10 @@
 
 use super::counter::{CounterOp, Slots};
 use super::{Refusal, Stamp, Target, Write, register, removed_heads};
+use crate::base::id::Dot;
 use crate::cell::{Cell, Head, Sibling, SlotUnit, Type};
 use crate::decimal::Decimal;
 use crate::delta::Effect;
-use crate::id::Dot;
 use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

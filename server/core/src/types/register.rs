@@ -5,11 +5,11 @@
 //! may remove only the winner, and then all replicas must read the next one.
 
 use super::{Refusal, removed_heads};
+use crate::base::hlc::Hlc;
+use crate::base::id::Dot;
 use crate::cell::{Blob, Cell, Head, Register, Sibling, Type};
 use crate::context::Context;
 use crate::delta::Effect;
-use crate::hlc::Hlc;
-use crate::id::Dot;
 
 /// Maximum number of siblings after a PUT. Concurrent writes of several nodes may exceed it.
 pub const SIBLINGS_MAX: usize = 64;

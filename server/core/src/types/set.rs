@@ -5,11 +5,11 @@
 //! concurrent add, so the member stays.
 
 use super::{View, head_if_missing, partial_context, removes_dot};
+use crate::base::id::Dot;
+use crate::base::name::Member;
 use crate::cell::{Cell, Head, Sibling};
 use crate::context::Context;
 use crate::delta::Effect;
-use crate::id::Dot;
-use crate::name::Member;
 use crate::rows;
 use crate::storage::StorageError;
 use alloc::collections::BTreeMap;

@@ -1,9 +1,9 @@
 //! The part of a key that clients see: its rows without the generations that have expired.
 
 use super::View;
+use crate::base::expiry::Generation;
 use crate::cell::{Cell, Sibling};
 use crate::counts::KeyCounts;
-use crate::expiry::Generation;
 use crate::range_tombstones::HIDDEN_ROWS_MAX;
 use crate::rows::{self, Narrowed, RowContent};
 use crate::storage::{Look, Read, Space, StorageError, Visit};

@@ -3,8 +3,8 @@
 use super::counter::Slots;
 use super::plain::{self, Number};
 use super::{Value, View, register};
+use crate::base::name::ContentType;
 use crate::cell::{Cell, Sibling, Type};
-use crate::name::ContentType;
 use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

@@ -9,12 +9,12 @@
 use super::elements::{Elements, ElementsEdit, Removal, replacement};
 use super::ordered::{RankQuery, RankWindow};
 use super::{Failure, Refusal, Stamp, Target, View, groups, head_if_missing};
+use crate::base::name::ContentType;
+use crate::base::path::{Path, PathKind};
 use crate::cell::{Blob, Cell, Head, Sibling, VALUE_BYTES_MAX};
 use crate::delta::{self, Effect};
 use crate::group_record::GroupRecord;
 use crate::item_id::End;
-use crate::name::ContentType;
-use crate::path::{Path, PathKind};
 use crate::score::Place;
 use crate::storage::StorageError;
 use crate::stream_entry::{EntryFields, EntryId, StreamState};

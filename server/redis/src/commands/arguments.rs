@@ -1,8 +1,8 @@
 //! Numbers, options and times among the arguments of commands.
 
 use crate::error::Error;
-use meridian_core::expiry::{ClusterTime, Lifetime, TTL_MS_MAX, Ttl};
-use meridian_core::name::DATABASES_ALL;
+use meridian_core::base::expiry::{ClusterTime, Lifetime, TTL_MS_MAX, Ttl};
+use meridian_core::base::name::DATABASES_ALL;
 use meridian_core::types::plain;
 use std::ops::Range;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::{strings, values};
 use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use std::ops::Range;
 
 /// The error for an offset that no string of Redis has.

@@ -5,7 +5,7 @@
 //! for the hash, or else repeats the shard. So a cursor works on any node.
 
 use crate::error::Error;
-use meridian_core::id::ShardId;
+use meridian_core::base::id::ShardId;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -3,8 +3,8 @@
 use super::values::{self, ITEM_BYTES};
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::{Blob, Type};
-use meridian_core::expiry::Lifetime;
 use meridian_core::item_id::End;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write, Written};
 use meridian_core::score::Place;

@@ -9,7 +9,7 @@ use super::values;
 use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::name::DATABASES;
+use meridian_core::base::name::DATABASES;
 use meridian_core::plain_key::PlainKey;
 use std::ops::ControlFlow;
 

@@ -5,8 +5,8 @@ use super::values;
 use crate::call::{Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::codec::Encode as _;
-use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 

@@ -6,7 +6,7 @@ use crate::call::{Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::glob;
 use crate::reply::Reply;
-use meridian_core::name::KEY_BYTES_MAX;
+use meridian_core::base::name::KEY_BYTES_MAX;
 
 /// The database as whose keys channels count for rights.
 const CHANNELS: u8 = 0;

@@ -5,7 +5,7 @@ use super::{fractions, values};
 use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::expiry::{ClusterTime, Lifetime};
+use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::feed::FeedSource;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};

@@ -3,10 +3,10 @@
 
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
+use meridian_core::base::expiry::Lifetime;
+use meridian_core::base::name::{ContentType, Member};
+use meridian_core::base::path::Field;
 use meridian_core::cell::{Blob, Type};
-use meridian_core::expiry::Lifetime;
-use meridian_core::name::{ContentType, Member};
-use meridian_core::path::Field;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::Refusal;

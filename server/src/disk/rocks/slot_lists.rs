@@ -3,7 +3,7 @@
 //!
 //! A list has the rest of the key and the value of each row, in the order of the keys.
 
-use meridian_core::codec::{Reader, put_bytes};
+use meridian_core::base::codec::{Reader, put_bytes};
 use meridian_core::rows::split_slot;
 use meridian_core::storage::Space;
 use std::iter;

@@ -2,8 +2,8 @@
 //! that reads table files would hold the database's mutex meanwhile, and stall all writes.
 
 use super::options::{COMPACTION_BYTES_MAX, Db, family, family_name};
-use meridian_core::id::ShardId;
-use meridian_core::placement_name::{PLACEMENT_SHARDS, PlacementName};
+use meridian_core::base::id::ShardId;
+use meridian_core::base::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use meridian_core::storage::{Batch, Space};
 use rocksdb::{Error, Range, properties};
 use std::cell::LazyCell;

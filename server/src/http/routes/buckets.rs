@@ -15,9 +15,9 @@ use hyper::Method;
 use hyper::body::Incoming;
 use meridian_api::error::Code;
 use meridian_api::{input, ttl};
+use meridian_core::base::name::Bucket;
 use meridian_core::cell::Type;
 use meridian_core::listing::{Entry, ListedValue, Query};
-use meridian_core::name::Bucket;
 use meridian_core::policy::{self, OPERATIONS, Policy};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -212,7 +212,7 @@ pub(super) mod schema;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::expiry::Ttl;
+    use meridian_core::base::expiry::Ttl;
 
     #[test]
     fn policies_are_parsed() {

@@ -16,8 +16,8 @@ use hyper::{Method, StatusCode};
 use meridian_api::contents::{BucketPage, BucketSize, DeletionStep};
 use meridian_api::error::Code;
 use meridian_api::kv::from_key64;
+use meridian_core::base::name::Bucket;
 use meridian_core::listing::Position;
-use meridian_core::name::Bucket;
 
 /// The parameters of a deletion.
 const DELETION: [&str; 9] =

@@ -9,18 +9,18 @@ use hyper::StatusCode;
 use meridian_api::kv::{KEY64, key64};
 use meridian_api::name::to_text;
 use meridian_api::value::Embedded;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::Dot;
+use meridian_core::base::name::ContentType;
+use meridian_core::base::path::{Field, PathKind};
 use meridian_core::cell::{Blob, Head, Register, RunningTotal, SlotUnit, Type};
 use meridian_core::decimal::Decimal;
-use meridian_core::expiry::ClusterTime;
 use meridian_core::group_record::{self, GroupName};
-use meridian_core::hlc::Hlc;
-use meridian_core::id::Dot;
 use meridian_core::inspect::{
     FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SHOWN_MAX, SiblingEntry, SlotEntry,
 };
 use meridian_core::item_id::ItemId;
-use meridian_core::name::ContentType;
-use meridian_core::path::{Field, PathKind};
 use meridian_core::stream_entry::EntryId;
 use meridian_core::types::{bounded, document};
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! The changes of a node's subscriptions, as its peers get them.
 
 use super::topics::{Topic, Topics};
-use meridian_core::codec::{self, DecodeError, Encode, Reader};
+use meridian_core::base::codec::{self, DecodeError, Encode, Reader};
 use std::collections::BTreeSet;
 
 /// Maximum bytes of the changed topics that wait for a peer. Beyond it the peer gets all topics.

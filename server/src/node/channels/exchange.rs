@@ -5,7 +5,7 @@ use super::missed::{LastArrival, LaterChannels};
 use super::topics::{TooManyTopics, Topics};
 use super::{CONFIRMATION_TIME_MAX, Channels};
 use crate::node::clock;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::time::Duration;
 use tokio::task::coop::consume_budget;
 

@@ -3,8 +3,8 @@
 //! Publications are numbered, and a peer gets its own in order. So it has missed one if a channel
 //! of its subscribers has a later number than the last publication that it got.
 
-use meridian_core::codec::{self, DecodeError, Encode, Reader};
-use meridian_core::id::OriginId;
+use meridian_core::base::codec::{self, DecodeError, Encode, Reader};
+use meridian_core::base::id::OriginId;
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;

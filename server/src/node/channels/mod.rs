@@ -13,7 +13,7 @@ pub use changes::TopicChanges;
 use changes::Untold;
 use inbox::SharedPublication;
 pub use inbox::{Delivery, SubscriberInbox};
-use meridian_core::id::{Dot, NodeId};
+use meridian_core::base::id::{Dot, NodeId};
 use meridian_core::publication::Publication;
 use missed::{Arrivals, PublishedChannels};
 pub use missed::{LastArrival, LaterChannels};

@@ -7,9 +7,9 @@ use crate::peers::{Member as PeerMember, PeerStatus, Vectors};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Convergence, Replica, Shard};
+use meridian_core::base::id::ShardId;
+use meridian_core::base::name::ShardCount;
 use meridian_core::coordinator::ClusterMap;
-use meridian_core::id::ShardId;
-use meridian_core::name::ShardCount;
 use std::collections::BTreeMap;
 
 impl Service {

@@ -6,8 +6,8 @@ use crate::peers::{PeerStatus, PeerView, Peers};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::Role;
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::inspect::{Inspection, agree};
-use meridian_core::name::{Bucket, Key};
 use std::collections::BTreeMap;
 
 /// The answers of the data nodes that hold a key.

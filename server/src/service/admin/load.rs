@@ -7,7 +7,7 @@ use crate::node::clock;
 use crate::peers::{PeerStatus, PeerView, Peers};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -9,9 +9,9 @@ use crate::service::state::Service;
 use futures_util::FutureExt as _;
 use meridian_api::cluster::{MembersChange, NodeStatus};
 use meridian_api::error::Code;
+use meridian_core::base::id::NodeId;
 use meridian_core::bootstrap::Hindrance;
 use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap};
-use meridian_core::id::NodeId;
 use meridian_core::node::{Input, Role};
 use std::sync::Arc;
 

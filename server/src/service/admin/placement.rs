@@ -11,10 +11,10 @@ use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Failures, Member, MembersChange, PlannedNode, ShardPlan};
 use meridian_api::error::Code;
+use meridian_core::base::id::NodeId;
+use meridian_core::base::placement_name::PlacementName;
 use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders};
-use meridian_core::id::NodeId;
 use meridian_core::node::Role;
-use meridian_core::placement_name::PlacementName;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -358,8 +358,8 @@ fn nearest_region(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use meridian_core::base::id::OriginId;
     use meridian_core::coordinator::{Lineage, NextHolders, Placement, Site, VoterId};
-    use meridian_core::id::OriginId;
     use serde_json::json;
     use uuid::Uuid;
 

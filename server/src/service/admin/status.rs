@@ -13,9 +13,9 @@ use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders}
 use meridian_api::leaders::Leaders;
 use meridian_api::placements;
 use meridian_api::queues::QueueDatabases;
+use meridian_core::base::id::NodeId;
+use meridian_core::base::version::FORMAT;
 use meridian_core::coordinator::Placement;
-use meridian_core::id::NodeId;
-use meridian_core::version::FORMAT;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

@@ -6,10 +6,10 @@ use crate::peers::{
 };
 use crate::service::state::Service;
 use meridian_api::cluster::Member;
+use meridian_core::base::id::{NodeId, ShardId};
+use meridian_core::base::name::ShardCount;
+use meridian_core::base::placement_name::PlacementName;
 use meridian_core::coordinator::{ClusterMap, Placement};
-use meridian_core::id::{NodeId, ShardId};
-use meridian_core::name::ShardCount;
-use meridian_core::placement_name::PlacementName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -14,7 +14,7 @@ use crate::service::state::Service;
 use crate::service::strong::StrongOptions;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
-use meridian_core::placement_name::PlacementName;
+use meridian_core::base::placement_name::PlacementName;
 use meridian_core::strong::{Revision, StrongRequest};
 
 impl Service {

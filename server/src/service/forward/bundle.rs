@@ -19,7 +19,7 @@ use crate::service::request::CallOptions;
 use crate::service::state::Service;
 use crate::service::waiting_jobs::AnswerSender;
 use bytes::Bytes;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::collections::VecDeque;
 use std::future::ready;
 use std::{io, mem};

@@ -2,7 +2,7 @@
 
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use meridian_core::awaited::Awaited;
-use meridian_core::codec::{DecodeError, put_bytes};
+use meridian_core::base::codec::{DecodeError, put_bytes};
 use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
 use meridian_core::item_id::{End, ItemId};
 use meridian_core::json::Json;

@@ -11,7 +11,7 @@ use crate::service::request::CallOptions;
 use crate::service::state::Service;
 use crate::service::watch::pipe;
 use futures_util::StreamExt as _;
-use meridian_core::id::NodeId;
+use meridian_core::base::id::NodeId;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;

@@ -29,7 +29,7 @@ use crate::service::{levels, sessions};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use meridian_api::error::{Code, Outcome};
-use meridian_core::id::{NodeId, ShardId};
+use meridian_core::base::id::{NodeId, ShardId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;

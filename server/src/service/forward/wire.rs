@@ -2,7 +2,7 @@
 //!
 //! A struct is its fields in order, an enum a tag and its fields, and a list a count and its items.
 
-use meridian_core::codec::{self, DecodeError, Reader};
+use meridian_core::base::codec::{self, DecodeError, Reader};
 
 /// Maximum depth of lists within lists. A deeper value is refused. Maps nest 33 deep.
 const DEPTH_MAX: usize = 40;

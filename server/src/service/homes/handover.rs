@@ -3,8 +3,8 @@
 use crate::peers::Vectors;
 use crate::service::state::Service;
 use futures_util::future::join_all;
+use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::homes::{Fitness, HomeRanking, ReachedNode, Takeover};
-use meridian_core::id::{NodeId, ShardId};
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -7,7 +7,7 @@ use crate::service::forward::remote::call_frame;
 use crate::service::request::{CallOptions, ReplicasCall};
 use crate::service::state::Service;
 use futures_util::future::join_all;
-use meridian_core::id::{Dot, NodeId, ShardId};
+use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::node::{Condition, Wait};
 use std::collections::BTreeMap;
 use std::time::Duration;

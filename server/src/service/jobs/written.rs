@@ -1,6 +1,6 @@
 //! The writes of one client, for its WAIT.
 
-use meridian_core::id::{Dot, ShardId};
+use meridian_core::base::id::{Dot, ShardId};
 use std::cmp::Reverse;
 
 /// Number of deltas that are noted before the first ones are dropped.
@@ -40,7 +40,7 @@ fn keep_last(deltas: &mut Vec<(ShardId, Dot)>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::OriginId;
+    use meridian_core::base::id::OriginId;
 
     #[test]
     fn the_last_delta_of_each_shard_and_origin_stays_in_a_list_of_limited_length() {

@@ -9,8 +9,8 @@ use crate::service::request::TIMEOUT;
 use crate::service::state::Service;
 use meridian_api::error::{Code, Outcome};
 use meridian_api::strong::BUCKET_PREFIX;
-use meridian_core::idempotency::IdempotencyKey;
-use meridian_core::name::Bucket;
+use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::name::Bucket;
 use meridian_core::strong::{
     KeyAction, KeyOperation, Owner, Precondition, StrongAnswer, StrongCall, StrongError, StrongRequest,
 };

@@ -175,8 +175,8 @@ fn footprint(change: &EntryChange) -> usize {
 mod tests {
     use super::*;
     use futures_util::FutureExt as _;
-    use meridian_core::id::OriginId;
-    use meridian_core::name::{Bucket, ContentType, Key};
+    use meridian_core::base::id::OriginId;
+    use meridian_core::base::name::{Bucket, ContentType, Key};
     use meridian_core::strong::{StrongEntry, StrongValue};
 
     const LINEAGE: Lineage =

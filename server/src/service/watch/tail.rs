@@ -7,11 +7,11 @@
 use crate::node::handle::NodeHandle;
 use crate::node::published::{Published, ReplicaTable};
 use crate::service::request::ShardSet;
-use meridian_core::expiry::ClusterTime;
+use meridian_core::base::expiry::ClusterTime;
+use meridian_core::base::hlc::Hlc;
+use meridian_core::base::id::{Dot, ShardId};
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::feed::{FeedPosition, Selection};
-use meridian_core::hlc::Hlc;
-use meridian_core::id::{Dot, ShardId};
-use meridian_core::name::{Bucket, Key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::ControlFlow;

@@ -5,10 +5,10 @@
 
 use crate::MODELLED_TYPES;
 use crate::writes::{add, clear, disable, enable, increment, observe, path, put, remove, reset};
+use meridian_core::base::expiry::{Lifetime, Ttl};
+use meridian_core::base::idempotency::{IdempotencyKey, KeyedRequest};
 use meridian_core::cell::Type;
 use meridian_core::context::Context;
-use meridian_core::expiry::{Lifetime, Ttl};
-use meridian_core::idempotency::{IdempotencyKey, KeyedRequest};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::types::Value;
 use meridian_core::types::map::FieldWrite;

@@ -3,9 +3,9 @@
 
 use super::SHORT_MS;
 use super::items::{Bits, Intent, Items, bits, numbers};
+use meridian_core::base::expiry::Lifetime;
+use meridian_core::base::id::Dot;
 use meridian_core::cell::Type;
-use meridian_core::expiry::Lifetime;
-use meridian_core::id::Dot;
 use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeSet;
 use std::fmt;

@@ -3,11 +3,11 @@
 
 use super::stock::DATABASE;
 use super::{Machine, Simulation};
+use meridian_core::base::expiry::{Lifetime, Ttl};
+use meridian_core::base::id::{Dot, ShardId};
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::decimal::Decimal;
-use meridian_core::expiry::{Lifetime, Ttl};
-use meridian_core::id::{Dot, ShardId};
 use meridian_core::json::Json;
-use meridian_core::name::{Bucket, Key};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::rows::KeyRef;
 use meridian_core::types::document::{JsonAction, JsonOp};

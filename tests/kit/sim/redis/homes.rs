@@ -12,9 +12,9 @@
 use super::super::plan::{FaultKind, SECOND};
 use super::{Simulation, command_in, node_id};
 use crate::faults::Fault;
+use meridian_core::base::id::{Dot, ShardId};
+use meridian_core::base::name::Bucket;
 use meridian_core::coordinator::{ClusterCommand, Lineage, QueueRegion};
-use meridian_core::id::{Dot, ShardId};
-use meridian_core::name::Bucket;
 use meridian_core::node::{HomeState, Input, Output, Tenure};
 use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;

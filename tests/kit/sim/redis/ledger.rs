@@ -12,7 +12,7 @@
 //! - One exception: a node that was removed for longer than the expiry grace may lose increments of
 //!   a counter that it had incremented before, and that was deleted or reset meanwhile.
 
-use meridian_core::id::Dot;
+use meridian_core::base::id::Dot;
 use meridian_core::version_vector::VersionVector;
 use meridian_redis::reply::Reply;
 use rand::RngExt;
@@ -345,7 +345,7 @@ fn allowed(shape: Shape, edits: &[Edit]) -> Vec<Reply> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::OriginId;
+    use meridian_core::base::id::OriginId;
 
     #[test]
     fn only_a_removed_node_may_lose_an_increment_and_only_after_the_grace() {

@@ -3,7 +3,7 @@
 
 use super::super::Simulation;
 use super::super::machine::node_id;
-use meridian_core::id::{Dot, OriginId, ShardId};
+use meridian_core::base::id::{Dot, OriginId, ShardId};
 use meridian_core::node::HOLD_MS;
 use meridian_core::publication::Publication;
 use std::collections::BTreeMap;

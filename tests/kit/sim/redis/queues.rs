@@ -5,7 +5,7 @@
 //! - Two elements have the same order everywhere, and at all times.
 
 use super::Simulation;
-use meridian_core::id::Dot;
+use meridian_core::base::id::Dot;
 use meridian_core::version_vector::VersionVector;
 use meridian_redis::reply::Reply;
 use rand::RngExt;

@@ -9,7 +9,7 @@
 
 use super::super::plan::SECOND;
 use super::{Simulation, node_id};
-use meridian_core::id::{Dot, OriginId, Seq, ShardId};
+use meridian_core::base::id::{Dot, OriginId, Seq, ShardId};
 use meridian_redis::reply::Reply;
 use rand::RngExt;
 use std::collections::BTreeMap;

@@ -8,11 +8,11 @@ use super::plan::{LONG_TTL_MS, StrongPlan, one_of};
 use crate::sim::Simulation;
 use crate::sim::machine::MachineClock;
 use crate::sim::plan::SECOND;
+use meridian_core::base::id::RequestId;
+use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::name::{Bucket, ContentType, Key};
 use meridian_core::coordinator::Lineage;
-use meridian_core::id::RequestId;
-use meridian_core::idempotency::IdempotencyKey;
 use meridian_core::listing::Query;
-use meridian_core::name::{Bucket, ContentType, Key};
 use meridian_core::node::Input;
 use meridian_core::strong::{
     KeyAction, KeyOperation, KeyOutcome, LeaseId, Owner, Precondition, Revision, StrongAnswer, StrongCall,

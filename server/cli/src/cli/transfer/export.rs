@@ -10,7 +10,7 @@ use crate::line::ExportLine;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use indicatif::ProgressBar;
 use meridian_api::input;
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::mem;

@@ -12,10 +12,10 @@ use meridian_api::name::from_text;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth, is_json};
 use meridian_client::Code;
+use meridian_core::base::name::{Bucket, ContentType, Key, MEMBER_BYTES_MAX};
+use meridian_core::base::path::Path;
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
 use meridian_core::json::Json;
-use meridian_core::name::{Bucket, ContentType, Key, MEMBER_BYTES_MAX};
-use meridian_core::path::Path;
 use meridian_core::types::document::check_places;
 use std::time::{SystemTime, UNIX_EPOCH};
 

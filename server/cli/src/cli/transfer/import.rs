@@ -15,7 +15,7 @@ use crate::cli::{CliError, Environment, connect};
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use meridian_api::strong::is_strong;
 use meridian_client::Client;
-use meridian_core::name::Key;
+use meridian_core::base::name::Key;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fs::File;

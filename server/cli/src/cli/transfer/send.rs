@@ -15,7 +15,7 @@ use meridian_api::header;
 use meridian_api::kv::{deletion_path, key64};
 use meridian_api::strong::is_strong;
 use meridian_client::{Answer, Client, Code, Method, Request};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use std::time::{Duration, Instant};
 

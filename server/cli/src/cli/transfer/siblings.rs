@@ -6,7 +6,7 @@ use crate::line::{ExportLine, given};
 use meridian_api::kv::inspect_path;
 use meridian_api::value::bytes_of;
 use meridian_client::{Client, Method, Request};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

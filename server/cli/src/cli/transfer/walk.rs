@@ -16,7 +16,7 @@ use meridian_api::name::to_text;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::value::bytes_of;
 use meridian_client::{Answer, Client, Method, Request};
-use meridian_core::name::Bucket;
+use meridian_core::base::name::Bucket;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;

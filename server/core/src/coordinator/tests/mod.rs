@@ -7,7 +7,7 @@ mod placement;
 mod residency;
 
 use super::*;
-use crate::name::ShardCount;
+use crate::base::name::ShardCount;
 use crate::storage::{MemStorage, Storage as _};
 use alloc::collections::BTreeSet;
 use alloc::format;

@@ -2,7 +2,7 @@
 
 use super::placement::{after, map_of};
 use super::*;
-use crate::placement_name::PlacementName;
+use crate::base::placement_name::PlacementName;
 
 fn eu() -> PlacementName {
     PlacementName::new(b"eu").unwrap()

@@ -4,12 +4,12 @@
 //! several keys in one batch never sees a part of them.
 
 use super::operation::{Operation, Reply, Request};
+use crate::base::id::{Dot, ShardId};
+use crate::base::idempotency::KeyedRequest;
+use crate::base::name::ShardCount;
+use crate::base::planted::{Bug, Planted};
 use crate::delta::Delta;
-use crate::id::{Dot, ShardId};
-use crate::idempotency::KeyedRequest;
-use crate::name::ShardCount;
 use crate::node::{Node, Step};
-use crate::planted::{Bug, Planted};
 use crate::replica::read::{self, ReadResult};
 use crate::replica::write::{PreparedWrite, WriteRequest};
 use crate::rows::KeyRef;

@@ -14,12 +14,12 @@
 //!   Without a connection to it, that wait is as long as possible.
 //! - A publication is held for at most [`HOLD_MS`], and then delivered in any case.
 
-use crate::id::{Dot, NodeId, OriginId, ShardId};
+use crate::base::id::{Dot, NodeId, OriginId, ShardId};
+use crate::base::planted::{Bug, Planted};
 use crate::message::Message;
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{Shard, Shards};
 use crate::node::{Node, Now, Output};
-use crate::planted::{Bug, Planted};
 use crate::publication::{ChannelMessage, Prerequisites, Publication};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -15,14 +15,14 @@
 
 use super::condition::Waited;
 use super::level::Level;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::planted::{Bug, Planted};
 use crate::coordinator::Coordinator;
-use crate::id::{NodeId, ShardId};
 use crate::node::Node;
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polled_peer::PolledPeer;
 use crate::node::replication::polls::Polls;
 use crate::node::shard::Shards;
-use crate::planted::{Bug, Planted};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

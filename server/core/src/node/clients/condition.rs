@@ -1,7 +1,7 @@
 //! The conditions for which a request can wait, and the results of waiting.
 
 use super::level::Level;
-use crate::id::ShardId;
+use crate::base::id::ShardId;
 use crate::version_vector::VersionVector;
 
 /// A request that waits.

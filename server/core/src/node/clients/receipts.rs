@@ -13,10 +13,10 @@
 //! lost disks: a delta that only a lost disk had may have reached a node that has not reported it
 //! yet.
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::ShardId;
+use crate::base::idempotency::{IdempotencyKey, KeyTimes, ReceiptChange};
 use crate::delta::Delta;
-use crate::expiry::ClusterTime;
-use crate::id::ShardId;
-use crate::idempotency::{IdempotencyKey, KeyTimes, ReceiptChange};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::node::shard::{Shard, Shards};

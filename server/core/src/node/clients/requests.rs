@@ -2,18 +2,18 @@
 //! the turn.
 
 use super::operation::{Operation, Reply, Request};
+use crate::base::expiry::{ClusterTime, Generation, Lifetime, Ttl};
+use crate::base::id::{Dot, ShardId};
+use crate::base::idempotency::KeyedRequest;
+use crate::base::name::Bucket;
+use crate::base::path::PathKind;
+use crate::base::planted::Bug;
 use crate::cell::Type;
 use crate::context::{Context, Seen};
 use crate::databases;
 use crate::delta::{Change, Delta, SlotEnd};
-use crate::expiry::{ClusterTime, Generation, Lifetime, Ttl};
-use crate::id::{Dot, ShardId};
-use crate::idempotency::KeyedRequest;
-use crate::name::Bucket;
 use crate::node::shard::Job;
 use crate::node::{Node, Step};
-use crate::path::PathKind;
-use crate::planted::Bug;
 use crate::policy;
 use crate::replica::Replica;
 use crate::replica::expire::PurgeList;

@@ -6,15 +6,15 @@
 //! reader or peer has seen it by then. Peers may show a part of the kept writes for a while,
 //! but never a part of a [unit](super::unit).
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{Dot, NodeId, ShardId};
+use crate::base::name::{Bucket, ShardCount};
+use crate::base::planted::Bug;
 use crate::delta::Delta;
-use crate::expiry::ClusterTime;
 use crate::feed::FeedSource;
-use crate::id::{Dot, NodeId, ShardId};
-use crate::name::{Bucket, ShardCount};
 use crate::node::savepoint::BeforeWrites;
 use crate::node::seam::Now;
 use crate::node::{Node, Room, Step};
-use crate::planted::Bug;
 use crate::replica::write::{WriteRequest, Written};
 use crate::room::Workers;
 use crate::rows::KeyRef;

@@ -14,13 +14,13 @@
 use super::completeness::Completeness;
 use super::condition::{Condition, Wait, Waited};
 use super::level::Level;
-use crate::id::{NodeId, RequestId, ShardId};
+use crate::base::id::{NodeId, RequestId, ShardId};
+use crate::base::planted::{Bug, Planted};
 use crate::message::{Message, PollId, PollScope, ReplicaReport};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::node::replication::relay;
 use crate::node::{Node, Now, Output, Step};
-use crate::planted::{Bug, Planted};
 use crate::storage::StorageError;
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -8,10 +8,10 @@
 //! - Until a majority has agreed, a node follows its own clock.
 
 use super::membership::Membership;
-use crate::expiry::ClusterTime;
-use crate::id::NodeId;
+use crate::base::expiry::ClusterTime;
+use crate::base::id::NodeId;
+use crate::base::planted::{Bug, Planted};
 use crate::node::{Node, Now, Role};
-use crate::planted::{Bug, Planted};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -2,10 +2,10 @@
 //!
 //! The map of the coordinator names them, or the shell if the node has no coordinator.
 
+use crate::base::id::{NodeId, ShardId};
+use crate::base::shard_table::ShardRanges;
 use crate::coordinator::{ClusterMap, Holders, NamedPlacements, Placement, QueueRules, holders_of};
-use crate::id::{NodeId, ShardId};
 use crate::node::{Node, Role};
-use crate::shard_table::ShardRanges;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -2,13 +2,13 @@
 //!
 //! Only the node changes it. The other parts get it for reading, and ask it who holds a shard.
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::name::ShardCount;
+use crate::base::planted::{Bug, Planted};
 use crate::coordinator::{ClusterMap, Coordinator, Holders, Lineage};
-use crate::expiry::ClusterTime;
-use crate::id::{NodeId, ShardId};
 use crate::message::Message;
-use crate::name::ShardCount;
 use crate::node::{Config, Members, Role};
-use crate::planted::{Bug, Planted};
 use crate::rows::{self, Strangers};
 use crate::storage::Batch;
 use alloc::collections::BTreeSet;

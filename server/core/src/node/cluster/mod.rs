@@ -12,8 +12,8 @@ pub(super) mod cluster_time;
 pub(super) mod version;
 
 use super::{Members, Node, Output};
+use crate::base::id::NodeId;
 use crate::coordinator::{ClusterMap, Coordinator, Obstacle};
-use crate::id::NodeId;
 use crate::message::Message;
 use alloc::boxed::Box;
 use alloc::vec::Vec;

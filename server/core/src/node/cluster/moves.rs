@@ -13,10 +13,10 @@
 //! - If the shard returns to the node, the new copy has another origin. So no delta gets the name
 //!   of an earlier one.
 
-use crate::id::{OriginId, ShardId};
+use crate::base::id::{OriginId, ShardId};
+use crate::base::planted::Bug;
 use crate::message::Message;
 use crate::node::{Node, Now, Room};
-use crate::planted::Bug;
 use crate::replica::Draft;
 use crate::storage::{Disk, StorageError};
 use crate::version_vector::VersionVector;

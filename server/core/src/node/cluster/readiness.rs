@@ -4,9 +4,9 @@
 //! strong keys, or its place among the voters. It never waits for a node that does not answer, and
 //! once it is ready it stays so. Only the news that it has lost a disk begins the wait again.
 
-use crate::id::{NodeId, ShardId};
+use crate::base::id::{NodeId, ShardId};
+use crate::base::planted::Bug;
 use crate::node::{Config, Node, Role, Room};
-use crate::planted::Bug;
 use crate::replica::ReplicaStatus;
 use crate::strong::Revision;
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -11,8 +11,8 @@
 //! holders from a majority of intact disks. Neither needs another region, also after a restart.
 
 use super::membership::Membership;
+use crate::base::id::{NodeId, ShardId};
 use crate::coordinator::Coordinator;
-use crate::id::{NodeId, ShardId};
 use crate::node::clients::completeness::Completeness;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

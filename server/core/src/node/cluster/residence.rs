@@ -3,14 +3,14 @@
 //! A node opens the shards of a placement when its map or a salvaged delta names them, and never
 //! closes them: a recovery may lose a placement whose rows are still here.
 
+use crate::base::id::OriginId;
+use crate::base::placement_name::PlacementName;
+use crate::base::shard_table::ShardRanges;
 use crate::coordinator::Coordinator;
-use crate::id::OriginId;
 use crate::node::shard::{JobQueue, Shard, Shards};
 use crate::node::{Config, OpenError, Turn, stored};
-use crate::placement_name::PlacementName;
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
 use crate::rows;
-use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Read};
 use alloc::string::String;
 

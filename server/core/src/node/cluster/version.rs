@@ -10,13 +10,13 @@
 //!   of format 8 keep their names until the leader reaches every member, and chooses a time for all
 //!   of them.
 
+use crate::base::id::{NodeId, OriginId};
+use crate::base::name::ShardCount;
+use crate::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use crate::coordinator::ClusterMap;
-use crate::id::{NodeId, OriginId};
-use crate::name::ShardCount;
 use crate::node::{Config, OpenError, Role};
 use crate::rows;
 use crate::storage::{Batch, Read};
-use crate::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;
 

@@ -9,8 +9,8 @@
 use super::express::Express;
 use super::promiser::PROMISE_MS;
 use super::tenure::Tenure;
+use crate::base::id::NodeId;
 use crate::coordinator::QueueMajority;
-use crate::id::NodeId;
 use crate::node::clients::level::Level;
 use crate::promise::PromiseRequest;
 use crate::room::Room;

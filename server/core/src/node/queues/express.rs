@@ -7,7 +7,7 @@
 //! The next portion goes only when the last one is applied. So nothing piles up on a slow link, or
 //! before a replica that needs a repair. Ordinary pulls make up for a portion that is lost.
 
-use crate::id::{Dot, NodeId};
+use crate::base::id::{Dot, NodeId};
 use crate::node::clients::condition::Condition;
 use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};

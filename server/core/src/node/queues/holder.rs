@@ -1,12 +1,12 @@
 //! This node as a holder of one shard, at the moment of a step in the choice of its home.
 
 use super::claim::{Claim, are_majorities};
+use crate::base::id::{NodeId, ShardId};
+use crate::base::planted::{Bug, Planted};
 use crate::coordinator::QueueMajority;
-use crate::id::{NodeId, ShardId};
 use crate::message::Message;
 use crate::node::cluster::membership::Membership;
 use crate::node::{Members, Output};
-use crate::planted::{Bug, Planted};
 use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use crate::room::Room;
 use alloc::collections::BTreeSet;

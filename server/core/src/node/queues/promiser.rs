@@ -5,8 +5,8 @@
 //! - A majority of earlier holders may have promised another run until this replica was complete.
 //!   So for a while after that, only a home can renew: it shows that there is no other one.
 
-use crate::id::NodeId;
-use crate::planted::{Bug, Planted};
+use crate::base::id::NodeId;
+use crate::base::planted::{Bug, Planted};
 use crate::promise::PromiseRequest;
 
 /// Time for which a promise binds, in milliseconds.

@@ -1,6 +1,6 @@
 //! The home of a shard, as the shell sees it.
 
-use crate::id::NodeId;
+use crate::base::id::NodeId;
 use crate::room::Room;
 
 /// The knowledge of a node about the home of a shard's queue databases.

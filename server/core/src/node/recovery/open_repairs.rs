@@ -1,6 +1,6 @@
 //! The state of repairs that are under way: of replicas of this node, and of peers' replicas.
 
-use crate::id::{NodeId, ShardId};
+use crate::base::id::{NodeId, ShardId};
 use crate::message::{Message, RepairRequestId};
 use crate::node::{Figures, Output};
 use crate::repair::{Receiver, RepairRequest, Source};

@@ -17,7 +17,7 @@
 //! - Deltas that only the own log had are retained while the replica is emptied, and applied at the
 //!   end.
 
-use crate::id::{Dot, NodeId, OriginId, ShardId};
+use crate::base::id::{Dot, NodeId, OriginId, ShardId};
 use crate::node::{Node, Now, Output, Step};
 use crate::replica::{Draft, ReplicaStatus, RetainedDelta};
 use crate::rows::{self, Remove, ScanLimit};

@@ -10,13 +10,13 @@
 //!   pulls fetch at most `move_bytes_per_s` of them.
 
 use super::open_repairs::Repair;
+use crate::base::id::{Dot, NodeId, ShardId};
+use crate::base::planted::Bug;
 use crate::frontier::Frontier;
-use crate::id::{Dot, NodeId, ShardId};
 use crate::message::RepairRequestId;
 use crate::node::seam::Figures;
 use crate::node::shard::{Job, PeerState};
 use crate::node::{Node, Now, Output, Step};
-use crate::planted::Bug;
 use crate::repair::{Received, Receiver, RepairRequest, RepairResponse, ReplicaSnapshot, check_row};
 use crate::replica::{Draft, ReplicaStatus};
 use crate::rows::{self, ScanLimit};
@@ -449,7 +449,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::OriginId;
+    use crate::base::id::OriginId;
     use crate::node::Config;
     use crate::storage::MemStorage;
 

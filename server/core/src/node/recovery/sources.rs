@@ -9,7 +9,7 @@
 //!   share a [`Window`].
 
 use super::open_repairs::RepairSource;
-use crate::id::{NodeId, OriginId, ShardId};
+use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::message::{Message, RepairRequestId};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::window::{Arrival, Window};

@@ -6,7 +6,7 @@
 //! - It pulls from other regions when its neighbours have brought nothing for [`PATIENCE_MS`], and
 //!   whenever a request waits for the shard.
 
-use crate::id::{NodeId, ShardId};
+use crate::base::id::{NodeId, ShardId};
 use crate::node::Now;
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{PeerState, Shard, Shards};

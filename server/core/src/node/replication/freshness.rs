@@ -1,6 +1,6 @@
 //! The age of a node's data, as its polls show it.
 
-use crate::id::{NodeId, ShardId};
+use crate::base::id::{NodeId, ShardId};
 use alloc::collections::BTreeMap;
 
 /// Usual interval between polls to a peer, in milliseconds.

@@ -2,16 +2,16 @@
 //! answered.
 
 use super::relay;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::name::ShardCount;
+use crate::base::planted::Bug;
 use crate::delta::Delta;
 use crate::delta_log::{self, Rest};
-use crate::id::{NodeId, ShardId};
 use crate::message::{Message, PollScope};
-use crate::name::ShardCount;
 use crate::node::savepoint::BeforeWrites;
 use crate::node::shard::Shard;
 use crate::node::{Node, Now, Output, Step};
 use crate::parking::DeltaUnit;
-use crate::planted::Bug;
 use crate::replica::Gate;
 use crate::room::{Room, keep_removals};
 use crate::rows;

@@ -1,8 +1,8 @@
 //! The state of a peer, as its reports show it.
 
 use super::freshness::PeerFreshness;
-use crate::id::ShardId;
-use crate::idempotency::KeyTimes;
+use crate::base::id::ShardId;
+use crate::base::idempotency::KeyTimes;
 use crate::message::Report;
 
 /// The results of the polls to a peer.

@@ -17,15 +17,15 @@
 
 use super::freshness::Freshness;
 use super::polled_peer::PolledPeer;
+use crate::base::id::{NodeId, OriginId, ShardId};
+use crate::base::planted::Bug;
 use crate::coordinator::Coordinator;
-use crate::id::{NodeId, OriginId, ShardId};
 use crate::merkle::{self, Tree};
 use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
 use crate::node::cluster::cluster_time::disagreement_ms;
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{PeerState, Shard, Shards};
 use crate::node::{Node, Now, Output, Step};
-use crate::planted::Bug;
 use crate::storage::StorageError;
 use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;

@@ -30,8 +30,8 @@
 //!   requests wait for.
 
 use super::window::{Arrival, Window};
+use crate::base::id::{NodeId, ShardId};
 use crate::delta::Delta;
-use crate::id::{NodeId, ShardId};
 use crate::message::Message;
 use crate::node::{Config, Node, Now, Output};
 use crate::version_vector::VersionVector;

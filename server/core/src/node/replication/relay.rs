@@ -17,12 +17,12 @@
 //!   poll again when deltas of the polling run are passed on to it.
 
 use super::polls::Polls;
+use crate::base::id::{NodeId, OriginId, ShardId};
+use crate::base::shard_table::ShardRanges;
 use crate::delta::Delta;
-use crate::id::{NodeId, OriginId, ShardId};
 use crate::message::{Message, PollId, PollScope};
 use crate::node::cluster::membership::Membership;
 use crate::node::{Now, Output};
-use crate::shard_table::ShardRanges;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -3,9 +3,9 @@
 //! No request waits in the node. A write that lacks rights is refused and leaves a *demand*, which
 //! lasts while the shell repeats the write.
 
-use crate::expiry::ClusterTime;
-use crate::id::NodeId;
-use crate::name::{Bucket, Key};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::NodeId;
+use crate::base::name::{Bucket, Key};
 use crate::node::cluster::membership::Membership;
 use crate::rights_request::{RightsNeed, RightsRequest};
 use crate::rows::KeyRef;

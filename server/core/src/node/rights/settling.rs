@@ -8,14 +8,14 @@
 //! earlier heir spends the rights that it takes. It needs another one for each new disk, whose node
 //! may have stocked and sold as a cluster of its own.
 
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::planted::{Bug, Planted};
+use crate::base::shard_table::ShardRanges;
 use crate::coordinator::{ClusterMap, Lineage, Role, VoterId};
-use crate::expiry::ClusterTime;
-use crate::id::{NodeId, ShardId};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
-use crate::planted::{Bug, Planted};
 use crate::rows::{self, KeyRef};
-use crate::shard_table::ShardRanges;
 use crate::storage::{Batch, Read, StorageError};
 use crate::types::bounded::{Owners, Rights};
 use alloc::collections::{BTreeMap, BTreeSet};

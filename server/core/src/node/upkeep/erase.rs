@@ -5,8 +5,8 @@
 //! two steps. The steps follow the wall clock, so restarts do not put them off.
 
 use super::log_limit::PORTION_BYTES;
+use crate::base::id::ShardId;
 use crate::delta_log::Cut;
-use crate::id::ShardId;
 use crate::node::{Node, Step};
 use crate::replica::Draft;
 use crate::storage::StorageError;

@@ -18,10 +18,11 @@
 //! and finds nothing to do if the first one works.
 
 use super::purge_round::{PurgePhase, PurgeRound};
+use crate::base::expiry::ClusterTime;
+use crate::base::id::{NodeId, ShardId};
+use crate::base::planted::Bug;
 use crate::delta::SlotEnd;
-use crate::expiry::ClusterTime;
 use crate::feed::FeedSource;
-use crate::id::{NodeId, ShardId};
 use crate::node::clients::completeness::Completeness;
 use crate::node::clients::condition::{Condition, Wait};
 use crate::node::clients::level::Level;
@@ -29,7 +30,6 @@ use crate::node::clients::waits::Waiter;
 use crate::node::cluster::cluster_time::{AGREEMENT_MS, ClusterClock};
 use crate::node::cluster::membership::Membership;
 use crate::node::{Node, Now, Step};
-use crate::planted::Bug;
 use crate::rehearsal;
 use crate::replica::Draft;
 use crate::replica::expire::{self, PurgeList};

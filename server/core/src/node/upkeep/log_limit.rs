@@ -4,8 +4,8 @@
 //! A peer reports only deltas that it has on disk. So deltas that all holders have reported may be
 //! cut off. Writes do nothing for this: the size is checked at each poll, and after each portion.
 
+use crate::base::id::ShardId;
 use crate::delta_log::{self, Cut};
-use crate::id::ShardId;
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{Shard, Shards};
 use crate::node::{Config, Node, Step};

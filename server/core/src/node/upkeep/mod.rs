@@ -18,13 +18,13 @@ pub(super) mod expire;
 use super::recovery::sources;
 use super::shard::{Job, PeerState};
 use super::{Members, Node, Now, Output, Step};
-use crate::id::{NodeId, ShardId};
+use crate::base::id::{NodeId, ShardId};
+use crate::base::version::Version;
 use crate::merkle;
 use crate::replica::{Draft, ReplicaStatus};
 use crate::rows::{self, Remove, ScanLimit};
 use crate::storage::{Disk, Overlay, Space, StorageError};
 use crate::strong::Strong;
-use crate::version::Version;
 use crate::version_vector::{ORIGINS_MAX, VersionVector};
 use alloc::vec::Vec;
 

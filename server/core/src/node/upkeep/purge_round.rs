@@ -1,6 +1,6 @@
 //! The state of a shard's purges. [`expire`](super::expire) explains the rounds.
 
-use crate::expiry::ClusterTime;
+use crate::base::expiry::ClusterTime;
 use crate::node::clients::level::Level;
 use crate::replica::expire::PurgeList;
 

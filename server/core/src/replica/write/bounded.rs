@@ -1,10 +1,10 @@
 //! The rules for writes to a key that is a bounded counter, or becomes one.
 
 use super::{DefaultTtl, Existing, WriteRequest};
+use crate::base::expiry::Lifetime;
+use crate::base::path::Path;
 use crate::cell::{Head, Type};
 use crate::delta::Effect;
-use crate::expiry::Lifetime;
-use crate::path::Path;
 use crate::types::bounded::Rights;
 use crate::types::counter::CounterOp;
 use crate::types::{Failure, Refusal, Stamp, Written, head_if_missing};

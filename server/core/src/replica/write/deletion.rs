@@ -1,11 +1,11 @@
 //! The effects of a write that deletes a key, or its last member or field.
 
 use super::Existing;
+use crate::base::expiry::Generation;
+use crate::base::path::{Path, PathKind};
 use crate::cell::{Sibling, Type};
 use crate::counts::Counted;
 use crate::delta::{self, Effect, SlotEnd};
-use crate::expiry::Generation;
-use crate::path::{Path, PathKind};
 use crate::rows::Parts;
 use crate::storage::StorageError;
 use crate::types::counter::Slots;

@@ -1,10 +1,10 @@
 //! The answer to a write that was applied before.
 
 use super::{PreparedWrite, WriteRequest};
+use crate::base::id::Dot;
+use crate::base::path::{Field, PathKind};
 use crate::cell::Type;
-use crate::id::Dot;
 use crate::item_id::{End, ItemId};
-use crate::path::{Field, PathKind};
 use crate::rows::{self, KeyRef};
 use crate::storage::StorageError;
 use crate::stream_entry::EntryId;

@@ -1,8 +1,8 @@
 //! The paths of a document's rows. The first name is empty, and stands for the whole document.
 
+use crate::base::path::{Field, Path, PathKind};
 use crate::item_id::ItemId;
 use crate::json::{Json, JsonKind, NESTING_MAX};
-use crate::path::{Field, Path, PathKind};
 use crate::types::Refusal;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -1,10 +1,10 @@
 //! Reading a document, with the changes that a write has made so far.
 
 use super::place;
+use crate::base::path::{Field, Path};
 use crate::cell::{Cell, Sibling, SlotId, Type};
 use crate::decimal::Decimal;
 use crate::json::{Json, JsonKind};
-use crate::path::{Field, Path};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;

@@ -3,14 +3,14 @@
 use super::operation::{JsonAction, JsonOp};
 use super::place;
 use super::read::{Document, DocumentRoom, PlaceRow};
+use crate::base::name::ContentType;
+use crate::base::path::Path;
+use crate::base::planted::{Bug, Planted};
 use crate::cell::{Blob, Head, SlotUnit, VALUE_BYTES_MAX};
 use crate::decimal::Decimal;
 use crate::delta::{self, Effect};
 use crate::item_id::{End, ItemId, StepTag};
 use crate::json::{Json, JsonKind, NESTING_MAX};
-use crate::name::ContentType;
-use crate::path::Path;
-use crate::planted::{Bug, Planted};
 use crate::types::counter::Slots;
 use crate::types::map::{self, ResetLimit};
 use crate::types::{Failure, Refusal, Stamp, Target, View, head_if_missing, register};

@@ -19,11 +19,11 @@ use super::{
     Failure, Refusal, Stamp, Target, View, Write, content_types, head_if_missing, partial_context, plain,
     removes_dot, update,
 };
+use crate::base::path::Path;
 use crate::cell::{Cell, Head, Sibling, Slot, SlotId, Type};
 use crate::context::Context;
 use crate::counts::Counted;
 use crate::delta::{self, Effect};
-use crate::path::Path;
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
 use alloc::borrow::Cow;

@@ -1,9 +1,9 @@
 //! Reading a map or one of its fields.
 
 use super::in_order;
+use crate::base::name::Member;
+use crate::base::path::{Field, Path};
 use crate::cell::{Cell, Sibling, Slot, SlotId, Type};
-use crate::name::Member;
-use crate::path::{Field, Path};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;

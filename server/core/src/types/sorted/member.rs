@@ -1,11 +1,11 @@
 //! The score of a member, as its rows give it.
 
 use super::Scored;
+use crate::base::expiry::Generation;
+use crate::base::id::Dot;
+use crate::base::path::{Path, PathKind};
 use crate::cell::{Cell, Head, Sibling, SlotId};
 use crate::decimal::Decimal;
-use crate::expiry::Generation;
-use crate::id::Dot;
-use crate::path::{Path, PathKind};
 use crate::rows::{self, FieldRow, KeyRef, Origins};
 use crate::score::{Keep, NAMED_BYTES_MAX, Score, ScoreText, name_of};
 use crate::storage::{Read, StorageError};

@@ -2,7 +2,7 @@
 
 use super::Scored;
 use super::member::{members_from, whole_member};
-use crate::path::{Field, Path, PathKind};
+use crate::base::path::{Field, Path, PathKind};
 use crate::score::{NAMED_BYTES_MAX, Place};
 use crate::storage::StorageError;
 use crate::types::View;

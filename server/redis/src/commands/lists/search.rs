@@ -6,7 +6,7 @@ use crate::commands::elements;
 use crate::commands::values::{self, ALL_RANKS};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::item_id::{End, ItemId};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::list::{Item, ListChange, ListOp};

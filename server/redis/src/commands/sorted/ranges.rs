@@ -6,7 +6,7 @@ use crate::commands::arguments::{self, integer, is};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
 use meridian_core::score::{Place, Score};
 use meridian_core::types::sorted::Ranking;

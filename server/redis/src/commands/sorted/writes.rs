@@ -6,7 +6,7 @@ use crate::commands::arguments::{count, float, is, multi_pop, timeout};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
 use meridian_core::score::{Keep, Score};
 use meridian_core::types::elements::TRIMMED_MAX;

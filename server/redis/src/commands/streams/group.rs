@@ -3,7 +3,7 @@
 use crate::call::{Budget, Call, Name};
 use crate::commands::elements;
 use crate::error::{Error, quoted_whole};
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::group_record::{Consumer, GroupFact, GroupList, GroupName, GroupRecord, PendingEntry};
 use meridian_core::plain_key::PlainType;
 use meridian_core::stream_entry::EntryId;

@@ -7,7 +7,7 @@ use crate::commands::arguments::{integer, is};
 use crate::commands::elements;
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::group_record::{GroupFact, GroupList, GroupName, GroupRecord};
 use meridian_core::plain_key::PlainType;
 use meridian_core::stream_entry::{EntryId, StreamState};

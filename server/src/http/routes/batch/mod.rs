@@ -23,7 +23,7 @@ use meridian_api::batch::{BatchResults, OperationResult};
 use meridian_api::error::Code;
 use meridian_api::level::Unconfirmed;
 use meridian_api::strong::BUCKET_PREFIX;
-use meridian_core::idempotency::KeyedRequest;
+use meridian_core::base::idempotency::KeyedRequest;
 use meridian_core::node::{Operation, Request};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::types::Value;

@@ -20,11 +20,11 @@ use meridian_api::header;
 use meridian_api::kv::with_parameter;
 use meridian_api::name::to_text;
 use meridian_core::awaited::Awaited;
+use meridian_core::base::codec::Encode as _;
+use meridian_core::base::id::Dot;
+use meridian_core::base::name::ContentType;
 use meridian_core::cell::Type;
-use meridian_core::codec::Encode as _;
-use meridian_core::id::Dot;
 use meridian_core::json::Json;
-use meridian_core::name::ContentType;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::stream_entry::EntryId;
 use meridian_core::types::Value;
@@ -389,7 +389,7 @@ pub(in crate::http) fn is_known(headers: &HeaderMap, tag: Option<&str>) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use meridian_core::id::OriginId;
+    use meridian_core::base::id::OriginId;
 
     fn known(values: &[&str], tag: Option<&str>) -> bool {
         let mut headers = HeaderMap::new();

@@ -11,11 +11,11 @@ use hyper::Method;
 use hyper::header::{HeaderMap, HeaderValue};
 use meridian_api::error::Code;
 use meridian_api::kv::KEY64;
+use meridian_core::base::expiry::Lifetime;
+use meridian_core::base::idempotency::KeyedRequest;
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::cell::Type;
 use meridian_core::context::Context;
-use meridian_core::expiry::Lifetime;
-use meridian_core::idempotency::KeyedRequest;
-use meridian_core::name::{Bucket, Key};
 use meridian_core::replica::write::{Write, WriteRequest};
 use std::sync::LazyLock;
 

@@ -8,7 +8,7 @@ use crate::service::reply::Served;
 use crate::service::waiter::{WaitAt, Waiter};
 use meridian_api::strong::WAIT_MAX;
 use meridian_core::awaited::Awaited;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::base::name::{Bucket, Key};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

@@ -4,7 +4,7 @@ use crate::http::answer::ApiError;
 use meridian_api::elements::NamedValues;
 use meridian_api::error::Code;
 use meridian_api::value::{bytes_of, depth};
-use meridian_core::name::ContentType;
+use meridian_core::base::name::ContentType;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;

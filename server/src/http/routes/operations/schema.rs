@@ -1,7 +1,7 @@
 //! The JSON schemas of operations.
 
 use crate::http::routes::openapi::shapes::{any_of, described, list, named, object, words};
-use meridian_core::path::DEPTH_MAX;
+use meridian_core::base::path::DEPTH_MAX;
 use meridian_core::replica::write::OPERATIONS_MAX;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use super::json::DEPTH_MAX;
 use super::*;
+use meridian_core::base::expiry::Ttl;
+use meridian_core::base::name::ContentType;
 use meridian_core::cell::Type;
-use meridian_core::expiry::Ttl;
-use meridian_core::name::ContentType;
 
 fn code(body: &str) -> Code {
     parse(body.as_bytes()).expect_err(body).problem.code

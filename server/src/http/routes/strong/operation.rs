@@ -9,7 +9,7 @@ use crate::http::routes::operations;
 use crate::http::routes::operations::value_of;
 use meridian_api::error::Code;
 use meridian_api::input;
-use meridian_core::expiry::Lifetime;
+use meridian_core::base::expiry::Lifetime;
 use meridian_core::replica::write::Write;
 use meridian_core::strong::{KeyAction, KeyOperation, LeaseId, StrongValue};
 use serde_json::value::RawValue;

@@ -14,7 +14,7 @@ use crate::net::budget::Share;
 use crate::service::request::CallOptions;
 use hyper::Method;
 use meridian_api::header;
-use meridian_core::idempotency::KeyedRequest;
+use meridian_core::base::idempotency::KeyedRequest;
 use meridian_core::replica::write::Write;
 
 /// Maximum number of headers. A request with more is left to hyper.

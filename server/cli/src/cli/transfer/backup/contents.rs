@@ -5,7 +5,7 @@ use super::part::{PartItem, UnwritableValue};
 use crate::cli::terminal::escape_bytes;
 use crate::cli::transfer::conflicts::{Conflicts, Layers};
 use crate::cli::transfer::format::Record;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::base::name::{Bucket, Key};
 use serde_json::value::RawValue;
 use std::collections::{BTreeMap, BTreeSet};
 

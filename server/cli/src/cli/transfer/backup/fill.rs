@@ -10,7 +10,7 @@ use crate::cli::transfer::format::Record;
 use crate::cli::transfer::writer::KeyWriter;
 use indicatif::ProgressBar;
 use meridian_client::Client;
-use meridian_core::name::{Bucket, Key};
+use meridian_core::base::name::{Bucket, Key};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use super::streams;
 use super::write::{KeyWrite, send};
 use crate::cli::terminal::{escape_bytes, escape_line};
 use indicatif::ProgressBar;
-use meridian_core::name::DATABASES;
+use meridian_core::base::name::DATABASES;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::time::Duration;

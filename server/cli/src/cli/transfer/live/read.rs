@@ -2,7 +2,7 @@
 
 use super::link::{Link, TOO_LARGE, first_error};
 use super::streams;
-use meridian_core::name::{KEY_BYTES_MAX, MEMBER_BYTES_MAX};
+use meridian_core::base::name::{KEY_BYTES_MAX, MEMBER_BYTES_MAX};
 use meridian_redis::reply::Reply;
 use std::collections::VecDeque;
 use std::mem;

@@ -1,7 +1,7 @@
 //! Lists that each write and each reader clones. Their usual clones allocate nothing, and change no
 //! reference count that threads share.
 
-use crate::id::{Dot, OriginId};
+use crate::base::id::{Dot, OriginId};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Deref;

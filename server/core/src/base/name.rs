@@ -4,8 +4,8 @@
 //! Each name is validated once, when it enters the system, into a type that cannot hold an invalid
 //! value.
 
-use crate::id::ShardId;
-use crate::placement_name::{PLACEMENT_SHARDS, PlacementName};
+use crate::base::id::ShardId;
+use crate::base::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use alloc::borrow::Cow;
 use core::fmt;
 use smallvec::SmallVec;

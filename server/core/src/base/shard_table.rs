@@ -3,9 +3,9 @@
 //! The shards lie in ranges: first the ordinary shards and the system shard, and then those of each
 //! placement.
 
-use crate::id::ShardId;
-use crate::name::ShardCount;
-use crate::placement_name::{PLACEMENT_SHARDS, PlacementName};
+use crate::base::id::ShardId;
+use crate::base::name::ShardCount;
+use crate::base::placement_name::{PLACEMENT_SHARDS, PlacementName};
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 

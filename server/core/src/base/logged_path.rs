@@ -1,7 +1,7 @@
 //! The part of a request's path that may be logged. The keys of a placement stay in its regions,
 //! and any node may get the request.
 
-use crate::planted::{Bug, Planted};
+use crate::base::planted::{Bug, Planted};
 
 /// Number of segments up to the bucket, as in `/v1/kv/users`.
 const SEGMENTS: usize = 3;

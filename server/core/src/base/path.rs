@@ -8,8 +8,8 @@
 //! have the rights to a bounded counter. The places of a JSON document count as elements too, but
 //! nest.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::name::{MEMBER_BYTES_MAX, NameBytes, NameError, write_escaped};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::name::{MEMBER_BYTES_MAX, NameBytes, NameError, write_escaped};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;

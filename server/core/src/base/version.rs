@@ -3,8 +3,8 @@
 //! Until the *switch*, a node writes and sends only what the previous release reads. The module
 //! `node::cluster::version` decides when a cluster switches.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
-use crate::id::OriginId;
+use crate::base::codec::{self, DecodeError, Encode, Reader};
+use crate::base::id::OriginId;
 use alloc::vec::Vec;
 
 /// The newest data format. A node writes it after the switch.

@@ -2,7 +2,7 @@
 //!
 //! The shards follow from the name alone. So all nodes agree on them, whatever maps they have.
 
-use crate::id::ShardId;
+use crate::base::id::ShardId;
 use core::fmt;
 
 /// Number of shards of each placement.

@@ -10,8 +10,8 @@
 //! Numbers are LEB128 varints. Where bytes must sort like numbers, they are big-endian with a fixed
 //! width.
 
-use crate::id::{Dot, OriginId, SEQ_MAX, ShardId};
-use crate::placement_name::PlacementName;
+use crate::base::id::{Dot, OriginId, SEQ_MAX, ShardId};
+use crate::base::placement_name::PlacementName;
 use alloc::vec::Vec;
 
 /// Bytes with which the buffer of an encoding begins: enough for a slot, its key and its checksum.

@@ -4,7 +4,7 @@
 //! made the request. Each delta of the request carries its name, and each replica keeps a *receipt*
 //! of it until no node accepts the key any more.
 
-use crate::codec::{self, DecodeError, Encode, Reader};
+use crate::base::codec::{self, DecodeError, Encode, Reader};
 use alloc::vec::Vec;
 
 /// An `Idempotency-Key`. Keys sort by time.
