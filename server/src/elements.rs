@@ -6,14 +6,14 @@ use meridian_api::name::{from_text, to_text};
 use meridian_api::value::{DEPTH_MAX, Embedded, depth};
 use meridian_core::base::name::ContentType;
 use meridian_core::cell::{Blob, Type};
-use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
-use meridian_core::item_id::{End, ItemId};
-use meridian_core::json::Json;
 use meridian_core::replica::write::Write;
-use meridian_core::sketch::Sketch;
-use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
 use meridian_core::types::list::{Item, ListOp, ListPage};
 use meridian_core::types::stream::{StreamEntry, StreamOp, StreamPage};
+use meridian_core::value::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
+use meridian_core::value::item_id::{End, ItemId};
+use meridian_core::value::json::Json;
+use meridian_core::value::sketch::Sketch;
+use meridian_core::value::stream_entry::{EntryFields, EntryId, StreamState};
 use serde_json::from_str;
 
 pub(crate) fn item(Item { id, blob }: &Item) -> ListItem {

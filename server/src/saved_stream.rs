@@ -7,7 +7,7 @@ use crate::line::raw;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::elements::{GroupRecord, NamedValues, StreamEntry, StreamPage};
-use meridian_core::stream_entry::EntryFields;
+use meridian_core::value::stream_entry::EntryFields;
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

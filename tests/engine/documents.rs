@@ -2,10 +2,10 @@
 
 use crate::commands::{attempt, counted, measure, say};
 use crate::wipes::{all_say, fill, settle};
-use meridian_core::decimal::Decimal;
-use meridian_core::json::Json;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::{Refusal, Write};
+use meridian_core::value::decimal::Decimal;
+use meridian_core::value::json::Json;
 use meridian_harness::sized;
 use meridian_redis::reply::Reply;
 use meridian_tests::lab::{Lab, config, write_of};

@@ -2,11 +2,11 @@
 
 use crate::base::path::PathKind;
 use crate::cell::Type;
-use crate::group_record::GroupName;
 use crate::replica::read::{Part, ReadRequest};
-use crate::stream_entry::EntryId;
 use crate::types::Value;
 use crate::types::ordered::RankQuery;
+use crate::value::group_record::GroupName;
+use crate::value::stream_entry::EntryId;
 
 /// The content of a key that ends a wait.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,13 +12,7 @@ extern crate alloc;
 
 // -- values ---------------------------------------------------------------------------------------
 pub mod base;
-pub mod decimal;
-pub mod json;
-pub mod score;
-pub mod item_id;
-pub mod stream_entry;
-pub mod group_record;
-pub mod sketch;
+pub mod value;
 pub mod version_vector;
 pub mod cell;
 pub mod lives;

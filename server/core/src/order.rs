@@ -8,7 +8,7 @@
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::Generation;
 use crate::base::path::PathKind;
-use crate::score::Score;
+use crate::value::score::Score;
 use alloc::vec::Vec;
 use core::ops::Range;
 

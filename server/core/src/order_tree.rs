@@ -6,8 +6,8 @@
 use crate::delta::Spared;
 use crate::order::{Forest, ItemSpan, OrderTree, Page, PageId, PageItem};
 use crate::rows::{self, KeyRef};
-use crate::score::Place;
 use crate::storage::{Batch, Read, StorageError};
+use crate::value::score::Place;
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -272,8 +272,8 @@ mod tests {
     use super::*;
     use crate::base::id::ShardId;
     use crate::base::name::{Bucket, Key};
-    use crate::score::Score;
     use crate::storage::{MemStorage, Overlay};
+    use crate::value::score::Score;
     use alloc::collections::BTreeSet;
     use proptest::prelude::*;
 

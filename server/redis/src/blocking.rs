@@ -8,7 +8,7 @@ use crate::reply::Reply;
 use crate::table::{Flag, Keys, LAST_IDS};
 use meridian_core::awaited::Awaited;
 use meridian_core::base::name::Key;
-use meridian_core::group_record::GroupName;
+use meridian_core::value::group_record::GroupName;
 use std::time::Duration;
 
 /// The wait of a command that has found nothing.

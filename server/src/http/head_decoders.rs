@@ -12,9 +12,9 @@ use crate::token::Tokens;
 use hyper::Method;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use meridian_core::base::version::KeyRule;
-use meridian_core::item_id::ItemId;
 use meridian_core::replica::read::Part;
 use meridian_core::types::ordered::RankQuery;
+use meridian_core::value::item_id::ItemId;
 
 pub(crate) const DECODERS: [Decoder; 3] = [
     Decoder { name: "http-shortcut", check: check_head, seeds: requests, memory_per_byte: 4 },

@@ -9,7 +9,6 @@ use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::Bucket;
 use meridian_core::context::Context;
-use meridian_core::group_record::GroupRecord;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
 use meridian_core::node::Level;
 use meridian_core::replica::read::ReadResult;
@@ -17,6 +16,7 @@ use meridian_core::replica::write::Written;
 use meridian_core::storage::prefix_end;
 use meridian_core::strong::{EntryChange, Revision};
 use meridian_core::types::Value;
+use meridian_core::value::group_record::GroupRecord;
 use std::sync::Arc;
 
 /// Bytes that an entry of a page counts beside its name and its value.

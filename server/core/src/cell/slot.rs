@@ -43,7 +43,7 @@ pub enum SlotUnit {
     /// The number 1.
     #[default]
     Whole,
-    /// The last place of a [decimal](crate::decimal).
+    /// The last place of a [decimal](crate::value::decimal).
     Fine,
 }
 

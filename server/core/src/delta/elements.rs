@@ -4,12 +4,12 @@ use super::Effect;
 use crate::base::id::NodeId;
 use crate::base::path::{Path, PathKind};
 use crate::cell::{Head, Sibling, SlotUnit};
-use crate::group_record;
-use crate::item_id::ItemId;
-use crate::json::Json;
-use crate::score::ScoreText;
-use crate::sketch::Sketch;
-use crate::stream_entry::{EntryFields, EntryId, StreamState};
+use crate::value::group_record;
+use crate::value::item_id::ItemId;
+use crate::value::json::Json;
+use crate::value::score::ScoreText;
+use crate::value::sketch::Sketch;
+use crate::value::stream_entry::{EntryFields, EntryId, StreamState};
 
 /// False if an effect gives a flat collection something other than its elements, or makes a field
 /// such a collection.

@@ -6,7 +6,6 @@ use crate::base::name::Member;
 use crate::base::path::{Field, Path, PathKind};
 use crate::cell::{Cell, Sibling, Type};
 use crate::context::{Context, Seen};
-use crate::group_record::GroupName;
 use crate::rows;
 use crate::storage::StorageError;
 use crate::types::bounded::Rights;
@@ -21,6 +20,7 @@ use crate::types::{
     Failure, Refusal, Value, View, choose, distinct, list, map, multi, plain, register, set, single, sorted,
     stream,
 };
+use crate::value::group_record::GroupName;
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -14,11 +14,11 @@ use crate::base::expiry::Generation;
 use crate::base::id::Dot;
 use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit, TOTAL_MAX};
 use crate::context::Context;
-use crate::decimal::Decimal;
 use crate::delta::Effect;
 use crate::receipt::Double;
 use crate::rows::{self, KeyRef};
 use crate::storage::{Read, StorageError};
+use crate::value::decimal::Decimal;
 use alloc::vec::Vec;
 
 /// One operation on a counter.

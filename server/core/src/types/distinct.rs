@@ -1,4 +1,4 @@
-//! The HyperLogLog: a [sketch](crate::sketch) whose parts are elements.
+//! The HyperLogLog: a [sketch](crate::value::sketch) whose parts are elements.
 //!
 //! Concurrent values of a part merge by their maximum, so the result is that of all members. A
 //! deletion leaves the parts that were written beside it.
@@ -9,8 +9,8 @@ use crate::base::name::ContentType;
 use crate::base::path::{Field, Path, PathKind};
 use crate::cell::{Blob, Cell, Head, Sibling};
 use crate::delta::{self, Effect};
-use crate::sketch::{PARTS, Sketch};
 use crate::storage::StorageError;
+use crate::value::sketch::{PARTS, Sketch};
 use alloc::vec::Vec;
 
 /// The result of a write to a HyperLogLog.

@@ -1,4 +1,4 @@
-//! The consumer groups of a stream: [records](crate::group_record) in an order of their own.
+//! The consumer groups of a stream: [records](crate::value::group_record) in an order of their own.
 //!
 //! Only the home of a queue database decides about them. If a write of an earlier home merges late,
 //! the later value of each record wins. A pending entry and its place in the index are written and
@@ -10,10 +10,10 @@ use crate::base::name::ContentType;
 use crate::base::path::{Path, PathKind};
 use crate::cell::Blob;
 use crate::delta::Effect;
-use crate::group_record::{GroupFact, GroupList, GroupName, GroupRecord, OWNED, split_name};
-use crate::score::Place;
 use crate::storage::{StorageError, prefix_end};
-use crate::stream_entry::EntryId;
+use crate::value::group_record::{GroupFact, GroupList, GroupName, GroupRecord, OWNED, split_name};
+use crate::value::score::Place;
+use crate::value::stream_entry::EntryId;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Range;

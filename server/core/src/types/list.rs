@@ -1,4 +1,4 @@
-//! The list: values in an order. Each item has an [id](crate::item_id) that is its position.
+//! The list: values in an order. Each item has an [id](crate::value::item_id) that is its position.
 //!
 //! - Concurrent pushes and inserts all stay. Pushes are in the order of their time, and those of
 //!   one write lie together.
@@ -14,9 +14,9 @@ use crate::base::path::{Path, PathKind};
 use crate::base::planted::{Bug, Planted};
 use crate::cell::{Blob, Head, VALUE_BYTES_MAX};
 use crate::delta::{self, Effect};
-use crate::item_id::{End, ItemId, StepTag};
-use crate::score::Place;
 use crate::storage::StorageError;
+use crate::value::item_id::{End, ItemId, StepTag};
+use crate::value::score::Place;
 use alloc::vec::Vec;
 
 /// Maximum number of items that a clear with a context counts.

@@ -12,10 +12,10 @@ use super::{Refusal, Write};
 use crate::base::name::Member;
 use crate::base::path::Path;
 use crate::cell::Type;
-use crate::decimal::Decimal;
-use crate::item_id::End;
-use crate::json::{Json, JsonKind};
-use crate::sketch::Sketch;
+use crate::value::decimal::Decimal;
+use crate::value::item_id::End;
+use crate::value::json::{Json, JsonKind};
+use crate::value::sketch::Sketch;
 use alloc::vec::Vec;
 
 impl Write {

@@ -4,8 +4,8 @@ use super::View;
 use crate::base::path::PathKind;
 use crate::order::OrderTree;
 use crate::order_tree::Pages;
-use crate::score::{Place, Score};
 use crate::storage::StorageError;
+use crate::value::score::{Place, Score};
 use alloc::vec::Vec;
 use core::ops::Range;
 

@@ -1,8 +1,8 @@
 //! The reasons why a request fails.
 
 use crate::cell::Type;
-use crate::json::JsonError;
 use crate::storage::StorageError;
+use crate::value::json::JsonError;
 use alloc::vec::Vec;
 
 /// The reason why a request was refused. Nothing was applied.

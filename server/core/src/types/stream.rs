@@ -13,11 +13,11 @@ use crate::base::name::ContentType;
 use crate::base::path::{Path, PathKind};
 use crate::cell::{Blob, Cell, Head, Sibling, VALUE_BYTES_MAX};
 use crate::delta::{self, Effect};
-use crate::group_record::GroupRecord;
-use crate::item_id::End;
-use crate::score::Place;
 use crate::storage::StorageError;
-use crate::stream_entry::{EntryFields, EntryId, StreamState};
+use crate::value::group_record::GroupRecord;
+use crate::value::item_id::End;
+use crate::value::score::Place;
+use crate::value::stream_entry::{EntryFields, EntryId, StreamState};
 use alloc::vec::Vec;
 
 /// The id that a new entry is to get.

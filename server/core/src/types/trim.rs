@@ -10,9 +10,9 @@ use super::{Failure, Stamp, Target, View, Write, Written};
 use crate::base::expiry::Generation;
 use crate::base::path::{Field, Path, PathKind};
 use crate::delta::{self, Effect, SlotEnd, Spared};
-use crate::item_id::End;
 use crate::storage::StorageError;
-use crate::stream_entry::EntryId;
+use crate::value::item_id::End;
+use crate::value::stream_entry::EntryId;
 use alloc::vec::Vec;
 use core::ops::Range;
 

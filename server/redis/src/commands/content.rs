@@ -9,18 +9,18 @@ use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::base::name::Member;
 use meridian_core::base::path::Field;
 use meridian_core::cell::Type;
-use meridian_core::group_record::GroupRecord;
-use meridian_core::item_id::End;
-use meridian_core::json::Json;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::Write;
-use meridian_core::sketch::Sketch;
-use meridian_core::stream_entry::StreamState;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::list::{Item, ListOp};
 use meridian_core::types::set::SetOp;
 use meridian_core::types::sorted::Scored;
 use meridian_core::types::stream::{StreamEntry, StreamOp};
+use meridian_core::value::group_record::GroupRecord;
+use meridian_core::value::item_id::End;
+use meridian_core::value::json::Json;
+use meridian_core::value::sketch::Sketch;
+use meridian_core::value::stream_entry::StreamState;
 
 /// Number of rows that reading a whole sketch counts.
 pub(super) const SKETCH_ROWS: usize = 128;

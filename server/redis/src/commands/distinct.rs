@@ -10,7 +10,7 @@ use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::Type;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
-use meridian_core::sketch::Sketch;
+use meridian_core::value::sketch::Sketch;
 
 fn sketch(key: &PlainKey<'_>, budget: &mut Budget) -> Result<Sketch, Error> {
     budget.spend(SKETCH_ROWS, 0)?;

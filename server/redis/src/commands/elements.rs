@@ -5,12 +5,12 @@ use crate::call::{Budget, Call, Name};
 use crate::error::Error;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::{Blob, Type};
-use meridian_core::item_id::End;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write, Written};
-use meridian_core::score::Place;
 use meridian_core::types::elements::{Elements, TRIMMED_MAX};
 use meridian_core::types::list::{Item, ListChange, ListOp};
 use meridian_core::types::stream::{StreamChange, StreamEntry, StreamOp};
+use meridian_core::value::item_id::End;
+use meridian_core::value::score::Place;
 use std::ops::Range;
 
 /// Number of places that are read first, and at most at once. A search often ends near its start.

@@ -8,12 +8,12 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::path::Field;
-use meridian_core::decimal::Decimal;
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 use meridian_core::types::Refusal;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::map::FieldWrite;
+use meridian_core::value::decimal::Decimal;
 
 pub(crate) fn incrbyfloat(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let old = call.prepare(&keys[0], PlainType::String, values::string)?.flatten();

@@ -11,9 +11,9 @@ use crate::reply::Reply;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::Key;
 use meridian_core::plain_key::{PlainKey, PlainType};
-use meridian_core::score::name_of;
 use meridian_core::types::flat::FieldValue;
 use meridian_core::types::sorted::Scored;
+use meridian_core::value::score::name_of;
 use std::ops::ControlFlow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

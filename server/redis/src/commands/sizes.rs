@@ -6,11 +6,11 @@ use super::{elements, json, scans};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::item_id::End;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use meridian_core::types::list::Item;
 use meridian_core::types::stream::StreamEntry;
+use meridian_core::value::item_id::End;
 use std::ops::ControlFlow;
 
 /// Minimum number of members or fields from which the size of a key is estimated.

@@ -15,14 +15,14 @@ use meridian_core::base::id::Dot;
 use meridian_core::base::name::ContentType;
 use meridian_core::base::path::{Field, PathKind};
 use meridian_core::cell::{Blob, Head, Register, RunningTotal, SlotUnit, Type};
-use meridian_core::decimal::Decimal;
-use meridian_core::group_record::{self, GroupName};
 use meridian_core::inspect::{
     FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SHOWN_MAX, SiblingEntry, SlotEntry,
 };
-use meridian_core::item_id::ItemId;
-use meridian_core::stream_entry::EntryId;
 use meridian_core::types::{bounded, document};
+use meridian_core::value::decimal::Decimal;
+use meridian_core::value::group_record::{self, GroupName};
+use meridian_core::value::item_id::ItemId;
+use meridian_core::value::stream_entry::EntryId;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::BTreeMap;

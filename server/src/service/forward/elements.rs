@@ -3,16 +3,16 @@
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use meridian_core::awaited::Awaited;
 use meridian_core::base::codec::{DecodeError, put_bytes};
-use meridian_core::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
-use meridian_core::item_id::{End, ItemId};
-use meridian_core::json::Json;
-use meridian_core::sketch::Sketch;
-use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
 use meridian_core::types::distinct::DistinctChange;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::elements::Removal;
 use meridian_core::types::list::{Item, ListChange, ListOp, ListPage};
 use meridian_core::types::stream::{NewId, StreamChange, StreamEntry, StreamOp, StreamPage};
+use meridian_core::value::group_record::{Consumer, GroupFact, GroupName, GroupRecord, PendingEntry};
+use meridian_core::value::item_id::{End, ItemId};
+use meridian_core::value::json::Json;
+use meridian_core::value::sketch::Sketch;
+use meridian_core::value::stream_entry::{EntryFields, EntryId, StreamState};
 
 wire_structs! {
     EntryId { ms, seq };

@@ -15,8 +15,8 @@ use meridian_client::Code;
 use meridian_core::base::name::{Bucket, ContentType, Key, MEMBER_BYTES_MAX};
 use meridian_core::base::path::Path;
 use meridian_core::cell::{Type, VALUE_BYTES_MAX};
-use meridian_core::json::Json;
 use meridian_core::types::document::check_places;
+use meridian_core::value::json::Json;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Version of the format.

@@ -8,8 +8,8 @@ use crate::elements::NOT_ASCENDING;
 use crate::line::raw;
 use crate::saved_stream;
 use meridian_api::elements::{ListItem, StreamPage};
-use meridian_core::item_id::ItemId;
-use meridian_core::stream_entry::EntryId;
+use meridian_core::value::item_id::ItemId;
+use meridian_core::value::stream_entry::EntryId;
 
 /// Maximum number of entries in an operation. The state of the stream counts as one more.
 const ENTRIES_MAX: usize = 999;

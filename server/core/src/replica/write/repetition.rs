@@ -4,10 +4,8 @@ use super::{PreparedWrite, WriteRequest};
 use crate::base::id::Dot;
 use crate::base::path::{Field, PathKind};
 use crate::cell::Type;
-use crate::item_id::{End, ItemId};
 use crate::rows::{self, KeyRef};
 use crate::storage::StorageError;
-use crate::stream_entry::EntryId;
 use crate::types::bounded::Rights;
 use crate::types::counter::Slots;
 use crate::types::distinct::{self, DistinctChange};
@@ -16,6 +14,8 @@ use crate::types::list::{ListChange, ListOp};
 use crate::types::shown::ShownKey;
 use crate::types::stream::StreamChange;
 use crate::types::{Failure, View, Write, Written, extremum, present, sorted};
+use crate::value::item_id::{End, ItemId};
+use crate::value::stream_entry::EntryId;
 use alloc::vec::Vec;
 
 /// Returns the present state of the key, as after a write that changes nothing. `copy` is the delta

@@ -1,8 +1,8 @@
 //! The operations on a document, and their results on a value in memory.
 
-use crate::decimal::Decimal;
-use crate::json::{Json, JsonKind};
 use crate::types::Refusal;
+use crate::value::decimal::Decimal;
+use crate::value::json::{Json, JsonKind};
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -1,9 +1,9 @@
 //! The paths of a document's rows. The first name is empty, and stands for the whole document.
 
 use crate::base::path::{Field, Path, PathKind};
-use crate::item_id::ItemId;
-use crate::json::{Json, JsonKind, NESTING_MAX};
 use crate::types::Refusal;
+use crate::value::item_id::ItemId;
+use crate::value::json::{Json, JsonKind, NESTING_MAX};
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -3,12 +3,12 @@
 use super::place;
 use crate::base::path::{Field, Path};
 use crate::cell::{Cell, Sibling, SlotId, Type};
-use crate::decimal::Decimal;
-use crate::json::{Json, JsonKind};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::{Failure, Refusal, View, register};
+use crate::value::decimal::Decimal;
+use crate::value::json::{Json, JsonKind};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;

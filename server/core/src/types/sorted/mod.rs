@@ -20,7 +20,7 @@ pub(crate) use read::{page, rank, whole};
 pub(crate) use write::{present, update};
 
 use super::set::{SetChange, SetOp};
-use crate::score::{Keep, Score};
+use crate::value::score::{Keep, Score};
 use alloc::vec::Vec;
 
 /// One operation on a sorted set.

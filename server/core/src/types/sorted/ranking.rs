@@ -3,10 +3,10 @@
 use super::Scored;
 use super::member::{members_from, whole_member};
 use crate::base::path::{Field, Path, PathKind};
-use crate::score::{NAMED_BYTES_MAX, Place};
 use crate::storage::StorageError;
 use crate::types::View;
 use crate::types::ordered::{Ordered, SORTED_MAX};
+use crate::value::score::{NAMED_BYTES_MAX, Place};
 use alloc::vec::Vec;
 use core::ops::Deref;
 

@@ -3,10 +3,10 @@
 use super::Scored;
 use super::member::{members_from, score};
 use super::ranking::Ranking;
-use crate::score::Place;
 use crate::storage::StorageError;
 use crate::types::View;
 use crate::types::ordered::{PAGE_BYTES_MAX, PageOrder, RankQuery, RankWindow};
+use crate::value::score::Place;
 use alloc::vec::Vec;
 
 /// Members of a sorted set that follow each other.

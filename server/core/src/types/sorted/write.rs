@@ -10,15 +10,15 @@ use crate::base::path::Path;
 use crate::base::planted::{Bug, Planted};
 use crate::cell::{Cell, Head, Register, Sibling, SlotUnit, VALUE_BYTES_MAX};
 use crate::context::Context;
-use crate::decimal::Decimal;
 use crate::delta::{self, Effect};
-use crate::score::{Keep, NAMED_BYTES_MAX, Score, ScoreText, name_of};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::set::SetChange;
 use crate::types::{
     Failure, Refusal, Stamp, Target, View, head_if_missing, partial_context, register, removes_dot,
 };
+use crate::value::decimal::Decimal;
+use crate::value::score::{Keep, NAMED_BYTES_MAX, Score, ScoreText, name_of};
 use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::vec::Vec;
 

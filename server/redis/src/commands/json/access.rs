@@ -6,12 +6,12 @@ use crate::commands::values::{self, PART_BYTES};
 use crate::error::Error;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::Type;
-use meridian_core::json::{Json, JsonKind};
 use meridian_core::plain_key::PlainKey;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::Failure;
 use meridian_core::types::Refusal::PageRequired;
 use meridian_core::types::document::{Document, DocumentRoom, JsonAction, JsonOp};
+use meridian_core::value::json::{Json, JsonKind};
 
 /// The error of a command that needs its key.
 pub(super) const NO_KEY: Error =

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::json::NESTING_MAX;
+use meridian_core::value::json::NESTING_MAX;
 
 /// A path to one place.
 #[derive(Clone, Default)]

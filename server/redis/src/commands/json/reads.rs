@@ -6,8 +6,8 @@ use crate::call::{Budget, Call, Name, Outcome};
 use crate::commands::arguments::is;
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::json::{Json, JsonKind};
 use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::value::json::{Json, JsonKind};
 use std::collections::BTreeSet;
 
 /// The options of JSON.GET that lay its text out.

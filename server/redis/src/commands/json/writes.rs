@@ -10,10 +10,10 @@ use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::decimal::Decimal;
-use meridian_core::json::{Json, JsonKind};
 use meridian_core::plain_key::PlainType;
 use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_core::value::decimal::Decimal;
+use meridian_core::value::json::{Json, JsonKind};
 
 const NO_AMOUNT: Error = Error::of("ERR value is not a valid float or out of range");
 

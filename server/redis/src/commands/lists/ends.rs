@@ -7,9 +7,9 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::{Blob, Type};
-use meridian_core::item_id::End;
 use meridian_core::plain_key::PlainType;
 use meridian_core::types::list::{ListChange, ListOp};
+use meridian_core::value::item_id::End;
 
 /// Returns the end that the name of a command begins with, after a `b`.
 fn end_of(words: &[Vec<u8>]) -> End {

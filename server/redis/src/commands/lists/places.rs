@@ -7,9 +7,9 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::Type;
-use meridian_core::item_id::End;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::list::{Item, ListOp};
+use meridian_core::value::item_id::End;
 
 fn items(key: &PlainKey<'_>, start: i64, stop: i64, budget: &mut Budget) -> Result<Vec<Item>, Error> {
     let list = key.list()?;

@@ -7,9 +7,9 @@ use crate::commands::values::{self, ALL_RANKS};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::item_id::{End, ItemId};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::list::{Item, ListChange, ListOp};
+use meridian_core::value::item_id::{End, ItemId};
 
 /// A search for the items with a value.
 struct Search<'a> {

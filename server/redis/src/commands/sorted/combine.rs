@@ -10,8 +10,8 @@ use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::Member;
 use meridian_core::plain_key::PlainType;
-use meridian_core::score::Score;
 use meridian_core::types::sorted::Scored;
+use meridian_core::value::score::Score;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

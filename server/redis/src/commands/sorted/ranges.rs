@@ -8,8 +8,8 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
-use meridian_core::score::{Place, Score};
 use meridian_core::types::sorted::Ranking;
+use meridian_core::value::score::{Place, Score};
 use std::ops::Range;
 
 /// The kind of the ends of a range.

@@ -8,9 +8,9 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::plain_key::PlainType;
-use meridian_core::score::{Keep, Score};
 use meridian_core::types::elements::TRIMMED_MAX;
 use meridian_core::types::sorted::{Scored, SortedOp};
+use meridian_core::value::score::{Keep, Score};
 use std::collections::BTreeMap;
 use std::ops::Range;
 

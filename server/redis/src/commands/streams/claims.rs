@@ -7,9 +7,9 @@ use crate::call::{Call, Name, Outcome};
 use crate::commands::arguments::{integer, is};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::group_record::{GroupFact, GroupName, PendingEntry};
-use meridian_core::stream_entry::EntryId;
 use meridian_core::types::stream::StreamEntry;
+use meridian_core::value::group_record::{GroupFact, GroupName, PendingEntry};
+use meridian_core::value::stream_entry::EntryId;
 use std::collections::BTreeMap;
 
 /// Number of entries that XAUTOCLAIM claims without COUNT, and that it looks at for each.

@@ -7,10 +7,10 @@ use crate::call::{Call, Name, Outcome};
 use crate::commands::elements;
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::group_record::{GroupFact, GroupName, PendingEntry};
-use meridian_core::item_id::End;
-use meridian_core::stream_entry::EntryId;
 use meridian_core::types::stream::StreamEntry;
+use meridian_core::value::group_record::{GroupFact, GroupName, PendingEntry};
+use meridian_core::value::item_id::End;
+use meridian_core::value::stream_entry::EntryId;
 use std::collections::BTreeSet;
 
 /// Maximum number of entries that one command delivers of a stream, and the bytes after which it

@@ -2,9 +2,9 @@
 
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::score::Place;
-use meridian_core::stream_entry::EntryId;
 use meridian_core::types::stream::StreamEntry;
+use meridian_core::value::score::Place;
+use meridian_core::value::stream_entry::EntryId;
 
 pub(super) const INVALID_ID: Error = Error::of("ERR Invalid stream ID specified as stream command argument");
 

@@ -4,12 +4,14 @@ use crate::call::{Budget, Call, Name};
 use crate::commands::elements;
 use crate::error::{Error, quoted_whole};
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::group_record::{Consumer, GroupFact, GroupList, GroupName, GroupRecord, PendingEntry};
 use meridian_core::plain_key::PlainType;
-use meridian_core::stream_entry::EntryId;
 use meridian_core::types::elements::Elements;
 use meridian_core::types::groups::Groups;
 use meridian_core::types::stream::{StreamEntry, StreamOp};
+use meridian_core::value::group_record::{
+    Consumer, GroupFact, GroupList, GroupName, GroupRecord, PendingEntry,
+};
+use meridian_core::value::stream_entry::EntryId;
 use std::ops::Range;
 
 /// Number of records that are read at once.

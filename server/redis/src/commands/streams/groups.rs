@@ -8,10 +8,10 @@ use crate::commands::elements;
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::group_record::{GroupFact, GroupList, GroupName, GroupRecord};
 use meridian_core::plain_key::PlainType;
-use meridian_core::stream_entry::{EntryId, StreamState};
 use meridian_core::types::stream::StreamOp;
+use meridian_core::value::group_record::{GroupFact, GroupList, GroupName, GroupRecord};
+use meridian_core::value::stream_entry::{EntryId, StreamState};
 
 /// Number of records that one step of a large removal takes.
 const SHED_AT_ONCE: u64 = 250;

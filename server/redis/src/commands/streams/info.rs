@@ -8,10 +8,10 @@ use crate::commands::arguments::{integer, is};
 use crate::commands::elements;
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::group_record::{Consumer, GroupFact, GroupList, GroupName, GroupRecord};
-use meridian_core::item_id::End;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::types::groups::Groups;
+use meridian_core::value::group_record::{Consumer, GroupFact, GroupList, GroupName, GroupRecord};
+use meridian_core::value::item_id::End;
 use std::ops::Range;
 
 /// Number of entries that FULL shows without COUNT.

@@ -6,7 +6,7 @@ use crate::call::{Call, Name, Outcome};
 use crate::commands::arguments::{integer, is};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::group_record::{GroupList, PendingEntry};
+use meridian_core::value::group_record::{GroupList, PendingEntry};
 
 pub(crate) fn xpending(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let missing = || group::missing(&keys[0], &words[2], "");

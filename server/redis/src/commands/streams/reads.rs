@@ -6,9 +6,9 @@ use crate::commands::arguments::{integer, is, timeout_ms};
 use crate::commands::{elements, values};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::item_id::End;
 use meridian_core::plain_key::PlainType;
-use meridian_core::stream_entry::EntryId;
+use meridian_core::value::item_id::End;
+use meridian_core::value::stream_entry::EntryId;
 use std::time::Duration;
 
 pub(crate) fn xlen(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {

@@ -8,12 +8,12 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::cell::Type;
-use meridian_core::item_id::End;
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::Written;
-use meridian_core::stream_entry::{EntryFields, EntryId, StreamState};
 use meridian_core::types::Refusal;
 use meridian_core::types::stream::{NewId, StreamChange, StreamOp};
+use meridian_core::value::item_id::End;
+use meridian_core::value::stream_entry::{EntryFields, EntryId, StreamState};
 
 /// Maximum number of entries that a trim with `~` removes, unless it has a LIMIT.
 const LIMIT_USUAL: u64 = 10_000;

@@ -7,9 +7,9 @@ use meridian_api::input;
 use meridian_api::name::from_text;
 use meridian_api::sorted::{self as json, MemberRank};
 use meridian_core::replica::read::Part;
-use meridian_core::score::Score;
 use meridian_core::types::ordered::{PageOrder, RankQuery};
 use meridian_core::types::sorted::SortedPage;
+use meridian_core::value::score::Score;
 use serde::Serialize;
 
 /// The answer to a read of a part.

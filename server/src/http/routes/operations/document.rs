@@ -7,9 +7,9 @@ use crate::http::names::key_type;
 use meridian_api::error::Code;
 use meridian_api::name::from_text;
 use meridian_core::cell::Type;
-use meridian_core::decimal::Decimal;
-use meridian_core::json::Json;
 use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_core::value::decimal::Decimal;
+use meridian_core::value::json::Json;
 
 /// True if an operation shows that its request is for a document.
 pub(super) fn is_named_by(op: &JsonOperation<'_>) -> bool {

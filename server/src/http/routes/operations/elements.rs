@@ -6,10 +6,10 @@ use crate::http::answer::ApiError;
 use crate::http::names::key_type;
 use meridian_api::input;
 use meridian_core::cell::Blob;
-use meridian_core::item_id::End;
 use meridian_core::replica::write::Write;
 use meridian_core::types::list::ListOp;
 use meridian_core::types::stream::{NewId, StreamOp};
+use meridian_core::value::item_id::End;
 
 /// Returns the fields that an operation takes; `None` if it is not one of these.
 pub(super) fn fields_of(op: &JsonOperation<'_>) -> Option<&'static [&'static str]> {

@@ -3,8 +3,8 @@
 use meridian_api::input;
 use meridian_api::name::from_text;
 use meridian_api::sorted as json;
-use meridian_core::score::{Keep, Score};
 use meridian_core::types::sorted::SortedOp;
+use meridian_core::value::score::{Keep, Score};
 use serde_json::value::RawValue;
 
 /// Converts `score`, `increment` or `remove`. `number` is the field `value` or `by`.

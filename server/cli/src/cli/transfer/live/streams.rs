@@ -3,7 +3,7 @@
 //! Each becomes one item of a portion: the words of the command that writes it, without the key.
 
 use super::link::Link;
-use meridian_core::stream_entry::{EntryFields, EntryId};
+use meridian_core::value::stream_entry::{EntryFields, EntryId};
 use meridian_redis::reply::Reply;
 
 /// The maximum number of pending entries in a reply.

@@ -3,7 +3,7 @@
 use super::link::{Link, encode, first_error, is_temporary};
 use super::read::Shape;
 use super::streams;
-use meridian_core::sketch::Sketch;
+use meridian_core::value::sketch::Sketch;
 use std::time::Instant;
 
 /// The commands that change one key in one step.

@@ -7,7 +7,7 @@
 //! | 3, length, group, id | the time of the last delivery, their number, and the consumer |
 //! | 4, length, group, length, consumer, id | nothing: an index of the pending entries |
 
-use crate::stream_entry::EntryId;
+use crate::value::stream_entry::EntryId;
 use alloc::format;
 use alloc::vec::Vec;
 

@@ -1,6 +1,6 @@
 //! JSON values as compact text. Numbers and strings stay exactly as they were written.
 
-use crate::decimal::Decimal;
+use crate::value::decimal::Decimal;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
