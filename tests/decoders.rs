@@ -6,9 +6,9 @@
 
 #![cfg_attr(debug_assertions, allow(dead_code, reason = "only `make check` runs the `heavy_` tests"))]
 
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::delta::Effect;
 use meridian_core::coordinator::{BallotContent, ClusterCommand, CoordinatorMessage};
-use meridian_core::delta::Effect;
 use meridian_core::delta_log::Rest;
 use meridian_core::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::message::Message;

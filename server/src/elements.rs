@@ -5,7 +5,7 @@ use meridian_api::elements::{self as json, ListItem, NamedValues, Registers};
 use meridian_api::name::{from_text, to_text};
 use meridian_api::value::{DEPTH_MAX, Embedded, depth};
 use meridian_core::base::name::ContentType;
-use meridian_core::cell::{Blob, Type};
+use meridian_core::causal::cell::{Blob, Type};
 use meridian_core::replica::write::Write;
 use meridian_core::types::list::{Item, ListOp, ListPage};
 use meridian_core::types::stream::{StreamEntry, StreamOp, StreamPage};

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::kv::{from_key64, key64};
 use meridian_api::value::{Embedded, is_json};
-use meridian_core::cell::VALUE_BYTES_MAX;
+use meridian_core::causal::cell::VALUE_BYTES_MAX;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use std::ops::Not;

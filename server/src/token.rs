@@ -21,7 +21,7 @@ use meridian_api::session::Session;
 use meridian_core::base::codec::{self, Encode as _, Reader};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::path::Path;
-use meridian_core::context::Context;
+use meridian_core::causal::context::Context;
 use meridian_core::feed::Selection;
 use meridian_core::listing::Position;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -262,8 +262,8 @@ mod decoders {
     use crate::decoder::Decoder;
     use meridian_api::session::DeltaName;
     use meridian_core::base::id::{Dot, OriginId};
-    use meridian_core::cell::{RunningTotal, SlotId, SlotSeen};
-    use meridian_core::context::Seen;
+    use meridian_core::causal::cell::{RunningTotal, SlotId, SlotSeen};
+    use meridian_core::causal::context::Seen;
     use std::str::FromStr as _;
 
     pub(crate) const DECODERS: [Decoder; 3] = [
@@ -381,7 +381,7 @@ mod tests {
     use super::*;
     use meridian_core::base::id::{Dot, OriginId};
     use meridian_core::base::path::Field;
-    use meridian_core::context::Seen;
+    use meridian_core::causal::context::Seen;
 
     fn names(bucket: &str, key: &str) -> (Bucket, Key) {
         (Bucket::new(bucket).expect("a bucket"), Key::new(key.as_bytes()).expect("a key"))

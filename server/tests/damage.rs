@@ -9,12 +9,12 @@
 use meridian_core::base::id::{OriginId, RequestId};
 use meridian_core::base::name::ShardCount;
 use meridian_core::base::version::FORMAT;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::salvage::Survey;
 use meridian_core::storage::{Batch, Read, Space, StorageError};
 use meridian_core::types::Refusal;
-use meridian_core::version_vector::VersionVector;
 use meridian_server::disk::data_dir::{DataDir, DataDirError};
 use meridian_server::disk::rocks::Rocks;
 use meridian_server::disk::rocks::damaged::SalvageDb;

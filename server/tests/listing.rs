@@ -4,11 +4,11 @@
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{OriginId, RequestId};
 use meridian_core::base::name::{Key, ShardCount};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::node::{Config, Input, Node, Now, Request};
 use meridian_core::range_tombstones::RangeTombstones;
 use meridian_core::storage::{Batch, Look, Read, Space, Storage, StorageError, Visit};
-use meridian_core::version_vector::VersionVector;
 use meridian_server::disk::rocks::{Rocks, Snapshot};
 use meridian_tests::lab::{bucket, put, write_of};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};

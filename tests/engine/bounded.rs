@@ -2,7 +2,7 @@
 
 use crate::queue_homes::pass;
 use crate::wipes::restart;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::node::{Input, Members, Reply};
 use meridian_core::replica::write::Write;
 use meridian_core::storage::Space;

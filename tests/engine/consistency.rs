@@ -13,7 +13,7 @@
 
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{OriginId, RequestId};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Now, OpenError, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;

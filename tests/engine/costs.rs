@@ -8,8 +8,9 @@ use meridian_core::base::codec::Encode;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, RequestId};
 use meridian_core::base::path::Path;
-use meridian_core::cell::{Head, Sibling, Slot, Type};
-use meridian_core::delta::{Delta, Effect};
+use meridian_core::causal::cell::{Head, Sibling, Slot, Type};
+use meridian_core::causal::delta::{Delta, Effect};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::delta_log::Rest;
 use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::message::Message;
@@ -20,7 +21,6 @@ use meridian_core::storage::{
     Disk, DiskSnapshot, Look, MemStorage, Read, Space, Storage, StorageError, Visit,
 };
 use meridian_core::types::Refusal;
-use meridian_core::version_vector::VersionVector;
 use meridian_tests::lab::{
     Lab, SHARD, add, bucket, clear, config, enable, field, fields, increment, key, observe, put, remove,
     write_of,

@@ -5,7 +5,7 @@ use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::base::name::{Bucket, Key, Member};
 use meridian_core::base::path::Field;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::listing::{self, ListedValue};
 use meridian_core::node::{Input, Operation, Reply, Request};
 use meridian_core::policy::{self, Policy};

@@ -4,7 +4,7 @@
 //! The later tests take purges to their limits, which random runs do not reach.
 
 use meridian_core::base::expiry::{Lifetime, Ttl};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::coordinator::{Copies, Holders, Placement};
 use meridian_core::inspect::{Finding, inspect};
 use meridian_core::listing::{self, Query, Replicas};

@@ -7,8 +7,9 @@ use meridian_core::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use meridian_core::base::name::ShardCount;
 use meridian_core::base::path::Path;
 use meridian_core::base::version::{FORMAT, FORMAT_OLDEST};
-use meridian_core::cell::Type;
-use meridian_core::delta::{Change, Delta, Effect};
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::delta::{Change, Delta, Effect};
+use meridian_core::causal::version_vector::{ORIGINS_MAX, VersionVector};
 use meridian_core::message::Message;
 use meridian_core::node::{
     Config, Input, Members, Now, OpenError, Operation, Output, Reply, Request, Room, Turn,
@@ -20,7 +21,6 @@ use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Stora
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::register::SIBLINGS_MAX;
 use meridian_core::types::{Refusal, Value};
-use meridian_core::version_vector::{ORIGINS_MAX, VersionVector};
 use meridian_tests::lab::{
     Lab, SHARD, add, bucket, clear, config, field, increment, key, node_id, put, reset, write_of,
 };

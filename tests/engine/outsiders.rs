@@ -3,7 +3,7 @@
 use crate::bounded::{succeeds, tries};
 use crate::queue_homes::{pass, pass_losing};
 use meridian_core::base::id::RequestId;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::coordinator::{
     ClusterCommand, CoordinatorConfig, CoordinatorMessage, Copies, Holders, LeaderEntry,
 };

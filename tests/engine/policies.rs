@@ -2,7 +2,7 @@
 
 use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::node::{Config, Input, Operation, Reply, Request};
 use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;

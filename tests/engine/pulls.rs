@@ -3,12 +3,12 @@
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{NodeId, OriginId, ShardId};
 use meridian_core::base::name::ShardCount;
+use meridian_core::causal::version_vector::{ORIGINS_MAX, VersionVector};
 use meridian_core::delta_log::Rest;
 use meridian_core::message::{Message, ReplicaReport, Report};
 use meridian_core::node::{Config, Input, Operation};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::types::Refusal;
-use meridian_core::version_vector::{ORIGINS_MAX, VersionVector};
 use meridian_tests::lab::{Lab, add, bucket, config, increment, key, put};
 
 const N1: usize = 0;

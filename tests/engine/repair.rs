@@ -6,14 +6,14 @@
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::ShardCount;
-use meridian_core::cell::{Cell, RunningTotal, Sibling, Slot};
-use meridian_core::frontier::Frontier;
+use meridian_core::causal::cell::{Cell, RunningTotal, Sibling, Slot};
+use meridian_core::causal::frontier::Frontier;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Figures, Input, Members, Output};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRequest, RepairResponse};
 use meridian_core::replica::ReplicaStatus;
 use meridian_core::storage::{Batch, Space, Storage};
-use meridian_core::version_vector::VersionVector;
 use meridian_tests::lab::{Lab, SHARD, config, node_id, put};
 
 const N1: usize = 0;

@@ -11,7 +11,7 @@ use meridian_core::base::expiry::Generation;
 use meridian_core::base::id::{Dot, OriginId, Seq, ShardId};
 use meridian_core::base::name::{Key, Member};
 use meridian_core::base::path::{Field, Path};
-use meridian_core::cell::{Cell, Sibling, Slot};
+use meridian_core::causal::cell::{Cell, Sibling, Slot};
 use meridian_core::node::Node;
 use meridian_core::storage::{Read, Space, StorageError};
 use std::collections::BTreeMap;

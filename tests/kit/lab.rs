@@ -9,8 +9,8 @@ use meridian_core::base::codec::Encode;
 use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{NodeId, OriginId, RequestId, ShardId};
 use meridian_core::base::name::{Bucket, Key, ShardCount};
-use meridian_core::cell::{Cell, Head, Sibling, Type};
-use meridian_core::context::Context;
+use meridian_core::causal::cell::{Cell, Head, Sibling, Type};
+use meridian_core::causal::context::Context;
 use meridian_core::merkle::Tree;
 use meridian_core::message::Message;
 use meridian_core::node::{

@@ -39,7 +39,7 @@ pub mod manual;
 
 pub use meridian_harness::{checker, history, workload};
 
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 
 /// The types that the model and the histories know. Sorted sets have the oracles of
 /// [`sim`]'s Redis clients.

@@ -48,8 +48,8 @@
 use crate::lab::{Lab, SHARD, config, node_id};
 use crate::writes::{add, clear, disable, enable, field, increment, observe, put, remove, reset};
 use meridian_core::base::codec::Encode;
-use meridian_core::cell::Type;
-use meridian_core::context::Context;
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::context::Context;
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Members, Operation, Reply, Room};
 use meridian_core::replica::write::{Write, WriteRequest};

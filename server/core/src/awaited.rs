@@ -1,7 +1,7 @@
 //! The elements for which a client may wait.
 
 use crate::base::path::PathKind;
-use crate::cell::Type;
+use crate::causal::cell::Type;
 use crate::replica::read::{Part, ReadRequest};
 use crate::types::Value;
 use crate::types::ordered::RankQuery;

@@ -16,9 +16,9 @@ use crate::base::id::{NodeId, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::planted::{Bug, Planted};
 use crate::base::shard_table::ShardTable;
+use crate::causal::version_vector::VersionVector;
 use crate::coordinator::{ClusterMap, Lineage, Role};
 use crate::replica::Replica;
-use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 

@@ -13,7 +13,7 @@
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::Generation;
 use crate::base::path::PathKind;
-use crate::cell::{Cell, Sibling, Slot};
+use crate::causal::cell::{Cell, Sibling, Slot};
 use crate::order::Forest;
 use crate::storage::Space;
 use alloc::vec::Vec;

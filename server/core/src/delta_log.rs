@@ -15,11 +15,11 @@
 //! limit, the oldest deltas are cut off, whoever lacks them (`cut`).
 
 use crate::base::id::{Dot, OriginId, ShardId};
-use crate::delta::Delta;
-use crate::frontier::Frontier;
+use crate::causal::delta::Delta;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::{ORIGINS_MAX, VersionVector};
 use crate::rows::{self, LogRange};
 use crate::storage::{Overlay, Read, Space, StorageError};
-use crate::version_vector::{ORIGINS_MAX, VersionVector};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -5,7 +5,8 @@ use crate::base::expiry::ClusterTime;
 use crate::base::id::ShardId;
 use crate::base::name::{Bucket, Key, Member};
 use crate::base::path::{Path, PathKind};
-use crate::cell::{Cell, Sibling, Type};
+use crate::causal::cell::{Cell, Sibling, Type};
+use crate::causal::version_vector::VersionVector;
 use crate::range_tombstones::LiveRows;
 use crate::replica::read;
 use crate::rows::{self, FieldName, KeyRef};
@@ -19,7 +20,6 @@ use crate::types::shown::ShownKey;
 use crate::types::sorted::{self, SortedPage};
 use crate::types::{Failure, Refusal, Value, View, distinct, map, plain, set, single};
 use crate::value::json::{Json, JsonKind};
-use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

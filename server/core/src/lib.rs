@@ -13,13 +13,7 @@ extern crate alloc;
 // -- values ---------------------------------------------------------------------------------------
 pub mod base;
 pub mod value;
-pub mod version_vector;
-pub mod cell;
-pub mod lives;
-pub mod context;
-pub mod delta;
-pub mod frontier;
-pub mod receipt;
+pub mod causal;
 pub mod round;
 
 // -- one replica ----------------------------------------------------------------------------------

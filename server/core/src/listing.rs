@@ -21,7 +21,8 @@
 use crate::base::expiry::ClusterTime;
 use crate::base::id::ShardId;
 use crate::base::name::{Bucket, ContentType, Key};
-use crate::cell::{Cell, Sibling, Type};
+use crate::causal::cell::{Cell, Sibling, Type};
+use crate::causal::version_vector::VersionVector;
 use crate::range_tombstones::{LiveRows, RangeTombstones};
 use crate::replica::read::{self, ReadRequest, ReadResult};
 use crate::rows::{self, KeyRef, Origins};
@@ -29,7 +30,6 @@ use crate::storage::{Read, Space, StorageError, prefix_end};
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
 use crate::types::{Failure, Refusal, Value, View, multi, plain, register, single};
-use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -436,7 +436,7 @@ mod tests {
     use crate::base::hlc::Hlc;
     use crate::base::id::{Dot, OriginId};
     use crate::base::name::{Member, ShardCount};
-    use crate::cell::{Cell, Head, Register};
+    use crate::causal::cell::{Cell, Head, Register};
     use crate::merkle::{CountProgress, Seed};
     use crate::rows::CellWriter;
     use crate::rows::Tally;

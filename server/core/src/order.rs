@@ -1,9 +1,9 @@
 //! The stored order of a sorted set, list or stream: B+ trees whose inner pages have counts. They
 //! are local, like the [counts](crate::counts).
 //!
-//! The score that a member shows depends on the [floor](crate::lives) of its key, which follows the
-//! clock. So each tree is valid for a range of floors, and a reader merges the trees of its floor.
-//! Most sorted sets have one. A set that two nodes have created at once has two.
+//! The score that a member shows depends on the [floor](crate::causal::lives) of its key, which
+//! follows the clock. So each tree is valid for a range of floors, and a reader merges the trees of
+//! its floor. Most sorted sets have one. A set that two nodes have created at once has two.
 
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::Generation;

@@ -3,7 +3,7 @@
 //! Pages are read by their numbers, so no operation steps over a deletion marker. A page is split
 //! when it is too large, goes when it is empty, and is never merged.
 
-use crate::delta::Spared;
+use crate::causal::delta::Spared;
 use crate::order::{Forest, ItemSpan, OrderTree, Page, PageId, PageItem};
 use crate::rows::{self, KeyRef};
 use crate::storage::{Batch, Read, StorageError};

@@ -4,7 +4,7 @@
 //! nothing is lost when the parking is full and refuses a delta.
 
 use crate::base::id::{Dot, OriginId};
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use smallvec::SmallVec;
@@ -62,8 +62,8 @@ mod tests {
     use crate::base::hlc::Hlc;
     use crate::base::name::{Bucket, Key};
     use crate::base::path::Path;
-    use crate::delta::{Change, Effect};
-    use crate::version_vector::VersionVector;
+    use crate::causal::delta::{Change, Effect};
+    use crate::causal::version_vector::VersionVector;
 
     fn delta(origin: u64, seq: u64) -> DeltaUnit {
         let change = Change {

@@ -9,7 +9,7 @@
 use crate::base::expiry::Ttl;
 use crate::base::name::{Bucket, ContentType, Key};
 use crate::base::path::{Field, Path};
-use crate::cell::Type;
+use crate::causal::cell::Type;
 use crate::storage::StorageError;
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;

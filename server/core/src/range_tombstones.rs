@@ -20,7 +20,7 @@ use crate::base::id::Dot;
 use crate::base::lists::RareList;
 use crate::base::name::{Bucket, Key};
 use crate::base::path::Path;
-use crate::context::Seen;
+use crate::causal::context::Seen;
 use crate::counts::KeyCounts;
 use crate::rows::{self, KeyRef, Origins, Parts, RowContent};
 use crate::storage::{Look, Read, Space, StorageError, Visit, prefix_end};

@@ -8,7 +8,7 @@ use crate::base::id::OriginId;
 use crate::base::idempotency::ReceiptChange;
 use crate::base::name::{Bucket, Key};
 use crate::base::path::{Path, PathKind};
-use crate::delta::{Delta, Effect, Spared};
+use crate::causal::delta::{Delta, Effect, Spared};
 use crate::feed::FeedSource;
 use crate::order_tree::Pages;
 use crate::range_tombstones::{self, TombstoneScope};

@@ -5,7 +5,7 @@ use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::ClusterTime;
 use crate::base::id::NodeId;
 use crate::base::name::{Bucket, Key};
-use crate::cell::{self, SLOT_SEEN_BYTES_MIN, SlotSeen};
+use crate::causal::cell::{self, SLOT_SEEN_BYTES_MIN, SlotSeen};
 use alloc::vec::Vec;
 
 /// A request for rights.

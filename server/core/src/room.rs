@@ -6,8 +6,8 @@
 
 use crate::base::id::Dot;
 use crate::base::name::DATABASES_ALL;
-use crate::delta::Delta;
-use crate::version_vector::VersionVector;
+use crate::causal::delta::Delta;
+use crate::causal::version_vector::VersionVector;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -9,10 +9,10 @@
 
 use crate::base::id::{Dot, OriginId, Seq, ShardId};
 use crate::base::placement_name::PlacementName;
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
+use crate::causal::version_vector::VersionVector;
 use crate::rows;
 use crate::storage::{Read, Space, StorageError};
-use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -264,7 +264,7 @@ mod tests {
     use crate::base::hlc::Hlc;
     use crate::base::name::{Bucket, Key};
     use crate::base::path::Path;
-    use crate::delta::{Change, Effect};
+    use crate::causal::delta::{Change, Effect};
     use crate::merkle::{CountProgress, Seed};
     use crate::rows::Tally;
     use crate::storage::{Batch, MemStorage, Storage, Visit};

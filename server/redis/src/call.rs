@@ -11,7 +11,7 @@ use crate::terms::Terms;
 use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::{Bucket, DATABASES, DATABASES_ALL, Key};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::feed::FeedSource;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};

@@ -4,7 +4,7 @@ use crate::elements;
 use meridian_api::name;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::value::Embedded;
-use meridian_core::cell::Blob;
+use meridian_core::causal::cell::Blob;
 use meridian_core::types::Value;
 use meridian_core::types::sorted::Scored;
 use serde::{Serialize, Serializer};

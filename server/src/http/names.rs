@@ -7,7 +7,7 @@ use meridian_api::name::{from_text, to_text};
 use meridian_core::base::name::{Bucket, Key, Member, NameError};
 use meridian_core::base::path::{Field, Path};
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 

@@ -4,7 +4,7 @@ use crate::node::handle::NodeHandle;
 use crate::node::published::Published;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::ShardId;
-use meridian_core::delta::Delta;
+use meridian_core::causal::delta::Delta;
 use meridian_core::message::Message;
 use meridian_core::node::{Operation, Request};
 use meridian_core::rehearsal;

@@ -5,10 +5,10 @@
 //! detects the gap with the next delta or report, and pulls what it lacks.
 
 use meridian_core::base::id::{NodeId, ShardId};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::coordinator::CoordinatorMessage;
 use meridian_core::message::{Message, PollScope, ReplicaReport};
 use meridian_core::strong::StrongMessage;
-use meridian_core::version_vector::VersionVector;
 use metrics::Counter;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;

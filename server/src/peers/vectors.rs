@@ -5,7 +5,7 @@ use crate::node::published::{ReplicaSummary, ReplicaTable};
 use meridian_core::base::codec::Encode;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::shard_table::ShardTable;
-use meridian_core::version_vector::VersionVector;
+use meridian_core::causal::version_vector::VersionVector;
 
 /// Flag before a version vector: the replica is out of service.
 const OUT_OF_SERVICE: u8 = 1;

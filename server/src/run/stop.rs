@@ -7,9 +7,9 @@ use futures_util::future::join_all;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::shard_table::ShardTable;
 use meridian_core::bootstrap::ReplicaSummary;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::coordinator::ClusterMap;
 use meridian_core::node::Input;
-use meridian_core::version_vector::VersionVector;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

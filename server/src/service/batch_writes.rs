@@ -12,7 +12,7 @@ use super::{local, rights};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::write::Written;
 use meridian_core::types::{Refusal, Write};

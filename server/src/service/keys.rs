@@ -18,7 +18,7 @@ use crate::node::handle::CopyWait;
 use crate::node::published::SessionToken;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
 use meridian_core::replica::write::Written;

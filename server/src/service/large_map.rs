@@ -8,7 +8,7 @@ use crate::auth::Caller;
 use meridian_api::error::Code;
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::path::{Field, Path};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::types::Value;

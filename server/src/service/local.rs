@@ -10,7 +10,7 @@ use crate::node::handle::RequestError;
 use crate::node::published::Published;
 use meridian_api::error::Code;
 use meridian_core::base::name::{Bucket, Key, MEMBER_BYTES_MAX};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::listing::{Entry, Position};
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};

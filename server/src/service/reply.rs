@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::Bucket;
-use meridian_core::context::Context;
+use meridian_core::causal::context::Context;
 use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
 use meridian_core::node::Level;
 use meridian_core::replica::read::ReadResult;

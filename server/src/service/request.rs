@@ -10,7 +10,7 @@ use meridian_core::awaited::Awaited;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::feed::Selection;
 use meridian_core::listing::Query;
 use meridian_core::node::{Level, Operation, Request};

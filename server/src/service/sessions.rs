@@ -14,8 +14,8 @@ use futures_util::future::join_all;
 use meridian_api::error::Code;
 use meridian_api::session::{DeltaName, Session};
 use meridian_core::base::id::{Dot, OriginId, ShardId};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::{Condition, Level};
-use meridian_core::version_vector::VersionVector;
 use std::sync::Arc;
 use std::time::Instant;
 

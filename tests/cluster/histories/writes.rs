@@ -3,8 +3,8 @@
 use super::history::names;
 use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::{Field, Path};
-use meridian_core::cell::Type;
-use meridian_core::context::Context;
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::context::Context;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;

@@ -3,7 +3,7 @@
 use super::values::whole;
 use super::{Target, samples, strong};
 use meridian_core::base::codec::Encode as _;
-use meridian_core::delta::FOOTPRINT_PER_BYTE_MAX;
+use meridian_core::causal::delta::FOOTPRINT_PER_BYTE_MAX;
 use meridian_core::message::Message;
 use meridian_core::report_stream::ReportStream;
 use std::sync::LazyLock;

@@ -5,8 +5,8 @@
 use super::Target;
 use super::samples::{self, ORIGINS};
 use meridian_core::base::codec::{Encode, put_bytes, put_varint};
-use meridian_core::cell::{Cell, Payload};
-use meridian_core::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
+use meridian_core::causal::cell::{Cell, Payload};
+use meridian_core::causal::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::rows::Origins;
 use meridian_core::rows::reencode::{reencode, reencode_canonical, sealed};
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};

@@ -6,11 +6,11 @@
 use super::{Target, samples};
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::{Dot, OriginId, ShardId};
-use meridian_core::delta::FOOTPRINT_PER_BYTE_MAX;
+use meridian_core::causal::delta::FOOTPRINT_PER_BYTE_MAX;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::rows::reencode::sealed;
 use meridian_core::salvage::Survey;
 use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
-use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 

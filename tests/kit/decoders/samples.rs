@@ -12,29 +12,29 @@ use meridian_core::base::name::{Bucket, ContentType, Key, Member, ShardCount};
 use meridian_core::base::path::{Field, Path, PathKind};
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
-use meridian_core::cell::{
+use meridian_core::causal::cell::{
     Blob, Cell, Head, Register, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit,
 };
-use meridian_core::context::{Context, Seen};
+use meridian_core::causal::context::{Context, Seen};
+use meridian_core::causal::delta::{Change, Delta, Effect, SlotEnd, Spared};
+use meridian_core::causal::frontier::Frontier;
+use meridian_core::causal::receipt::{Double, Receipt};
+use meridian_core::causal::version_vector::{AnchorRecord, VersionVector};
 use meridian_core::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
     LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueMajority, QueueRegion, QueueRules,
     Role, Site, VoterId, VoterState,
 };
-use meridian_core::delta::{Change, Delta, Effect, SlotEnd, Spared};
 use meridian_core::delta_log::Rest;
-use meridian_core::frontier::Frontier;
 use meridian_core::inspect;
 use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
-use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::rights_request::{RightsNeed, RightsRequest};
 use meridian_core::storage::Space;
 use meridian_core::types::bounded;
-use meridian_core::version_vector::{AnchorRecord, VersionVector};
 use std::sync::Arc;
 
 /// The origins that have a number in sample rows, in order.

@@ -10,19 +10,19 @@ use meridian_core::base::name::{
     Member,
 };
 use meridian_core::base::path::{Field, Path};
-use meridian_core::cell::{Cell, RunningTotal, Sibling, Slot, SlotSeen, Type};
-use meridian_core::context::{Context, Seen};
+use meridian_core::causal::cell::{Cell, RunningTotal, Sibling, Slot, SlotSeen, Type};
+use meridian_core::causal::context::{Context, Seen};
+use meridian_core::causal::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
+use meridian_core::causal::receipt::{Double, Receipt};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::coordinator::VoterState;
-use meridian_core::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::delta_log::Rest;
 use meridian_core::inspect::Inspection;
 use meridian_core::message::RepairRequestId;
 use meridian_core::plain_key::KeyMark;
 use meridian_core::policy::{OPERATIONS, Policy};
-use meridian_core::receipt::{Double, Receipt};
 use meridian_core::repair::{CanonicalRow, RepairRequest, RepairResponse, RowKey};
 use meridian_core::types::Value;
-use meridian_core::version_vector::VersionVector;
 use std::fmt::Debug;
 
 /// Memory for lists of small items, each with its own allocation.

@@ -5,7 +5,7 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::Dot;
 use meridian_core::base::name::Member;
-use meridian_core::cell::{Blob, Head, Register, Type};
+use meridian_core::causal::cell::{Blob, Head, Register, Type};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::flag::FlagOp;

@@ -5,7 +5,7 @@ use crate::MODELLED_TYPES;
 use meridian_core::base::expiry::{Lifetime, Ttl};
 use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::{Field, Path};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::Write;
 use meridian_core::types::counter::CounterOp;

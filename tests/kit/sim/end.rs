@@ -12,7 +12,7 @@ use crate::history::{Asked, End, Fact, Op};
 use crate::workload::Drawn;
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{OriginId, RequestId, ShardId};
-use meridian_core::context::Context;
+use meridian_core::causal::context::Context;
 use meridian_core::node::{Config, Input, Output, Reply};
 use meridian_core::replica::{Replica, ReplicaStatus};
 use meridian_core::storage::Space;

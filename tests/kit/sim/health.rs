@@ -15,10 +15,10 @@ use super::members::RECOVER_US;
 use super::plan::SECOND;
 use meridian_core::base::id::{OriginId, ShardId};
 use meridian_core::base::shard_table::ShardTable;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::coordinator::Placement;
 use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem, Remedy};
 use meridian_core::node::Lack;
-use meridian_core::version_vector::VersionVector;
 use std::collections::VecDeque;
 
 /// Interval between surveys.

@@ -78,7 +78,7 @@ use inject::FaultEnd;
 use machine::Machine;
 use members::Decisions;
 use meridian_core::base::id::{Dot, OriginId, RequestId, Seq, ShardId};
-use meridian_core::context::Context;
+use meridian_core::causal::context::Context;
 use meridian_core::node::Input;
 use network::Network;
 use plan::{Plan, SECOND};

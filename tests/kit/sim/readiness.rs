@@ -8,10 +8,10 @@ use super::Simulation;
 use super::health::copy_of;
 use super::machine::node_id;
 use meridian_core::base::id::{OriginId, ShardId};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::coordinator::Lineage;
 use meridian_core::node::Lack;
 use meridian_core::replica::{Replica, ReplicaStatus};
-use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 
 /// The state that a node must have of each peer when it becomes ready.

@@ -7,8 +7,8 @@ use crate::writes::{add, clear, disable, enable, field, increment, observe, put,
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::base::name::Key;
-use meridian_core::cell::Type;
-use meridian_core::context::Context;
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::context::Context;
 use meridian_core::listing::{Position, Query};
 use meridian_core::node::{AtomicBatch, Input, Operation, Reply, Request};
 use meridian_core::replica::read::ReadRequest;

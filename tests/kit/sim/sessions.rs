@@ -5,9 +5,9 @@ use super::machine::node_id;
 use super::plan::SECOND;
 use super::promises::WAIT_MS_MAX;
 use meridian_core::base::id::{RequestId, ShardId};
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::coordinator::{Lineage, Role};
 use meridian_core::node::{Condition, Input, Wait, Waited};
-use meridian_core::version_vector::VersionVector;
 
 /// The part of a shard that a client has seen.
 #[derive(Default)]

@@ -19,8 +19,8 @@ use meridian_core::base::shard_table::ShardTable;
 use meridian_core::bootstrap::{
     self, Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance, ReplicaSummary,
 };
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::Input;
-use meridian_core::version_vector::VersionVector;
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::Range;

@@ -1,5 +1,5 @@
 //! Expiry times of keys, in cluster time, and the generations that tell the lives of a key apart.
-//! [`crate::lives`] has the rules.
+//! [`crate::causal::lives`] has the rules.
 
 use core::ops::Range;
 

@@ -9,8 +9,8 @@ use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::base::id::{Dot, OriginId};
 use crate::base::name::Member;
 use crate::base::path::Path;
-use crate::cell::{Cell, Head, Sibling, Slot, SlotId};
-use crate::version_vector::VersionVector;
+use crate::causal::cell::{Cell, Head, Sibling, Slot, SlotId};
+use crate::causal::version_vector::VersionVector;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -221,7 +221,7 @@ mod tests {
     use super::*;
     use crate::base::expiry::ClusterTime;
     use crate::base::name::ContentType;
-    use crate::cell::{Blob, RunningTotal, Type};
+    use crate::causal::cell::{Blob, RunningTotal, Type};
     use alloc::vec;
     use proptest::prelude::*;
 

@@ -2,7 +2,7 @@
 
 use super::values;
 use crate::base::codec::Encode as _;
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use crate::rows;
 use crate::storage::{Look, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;

@@ -12,9 +12,9 @@ use crate::base::id::Dot;
 use crate::base::idempotency::ReceiptChange;
 use crate::base::name::Bucket;
 use crate::base::path::Path;
-use crate::cell::{Head, SLOT_SEEN_BYTES_MIN, SlotSeen, Type};
-use crate::context::Context;
-use crate::delta::Delta;
+use crate::causal::cell::{Head, SLOT_SEEN_BYTES_MIN, SlotSeen, Type};
+use crate::causal::context::Context;
+use crate::causal::delta::Delta;
 use crate::rows;
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
@@ -206,10 +206,10 @@ impl<'a> Copier<'_, 'a> {
 mod tests {
     use super::*;
     use crate::base::id::{OriginId, ShardId};
-    use crate::context::Seen;
+    use crate::causal::context::Seen;
+    use crate::causal::version_vector::VersionVector;
     use crate::rows::StoredStatus;
     use crate::storage::{Batch, MemStorage, Storage as _};
-    use crate::version_vector::VersionVector;
     use proptest::prelude::*;
 
     /// The version vector with the fifth delta of the origin 7.

@@ -3,8 +3,8 @@
 use super::{AtomicBatch, Freshness, HomeState, Members, Reply, Request, Wait, Waited};
 use crate::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use crate::base::placement_name::PlacementName;
+use crate::causal::delta::Delta;
 use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
-use crate::delta::Delta;
 use crate::message::Message;
 use crate::publication::Publication;
 use crate::room::Room;

@@ -28,9 +28,9 @@ mod wire;
 
 use crate::base::id::ShardId;
 use crate::base::name::ShardCount;
+use crate::causal::version_vector::VersionVector;
 use crate::rows::{self, RowContent};
 use crate::storage::Space;
-use crate::version_vector::VersionVector;
 
 pub(crate) use receiver::{Received, Receiver, ReplicaSnapshot};
 pub(crate) use source::{ReadOptions, Source};

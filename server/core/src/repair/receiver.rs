@@ -4,11 +4,11 @@
 use super::KNOWN_BYTES_MAX;
 use super::wire::{CanonicalRow, Leaves, RepairRequest, RepairResponse, RowKey};
 use crate::base::id::ShardId;
-use crate::frontier::Frontier;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::VersionVector;
 use crate::merkle::{FANOUT, LEVELS, NodeIndex, Seed, Tree, short};
 use crate::rows::{self, Origins};
 use crate::storage::{Snapshot, Space, StorageError};
-use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

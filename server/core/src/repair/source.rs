@@ -2,12 +2,12 @@
 
 use super::wire::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use crate::base::id::ShardId;
-use crate::frontier::Frontier;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::{AnchorRecord, VersionVector};
 use crate::merkle::{LEAVES, NodeIndex, Seed, Tree, short};
 use crate::replica::Replica;
 use crate::rows::{self, Origins};
 use crate::storage::{Snapshot, Space, StorageError};
-use crate::version_vector::{AnchorRecord, VersionVector};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -1,10 +1,10 @@
 //! The requests and responses of a repair, and their encoding.
 
 use crate::base::codec::{self, DecodeError, Encode, Reader};
-use crate::frontier::Frontier;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::{AnchorRecord, VersionVector};
 use crate::merkle::{FANOUT, LEVELS, NodeIndex};
 use crate::storage::Space;
-use crate::version_vector::{AnchorRecord, VersionVector};
 use alloc::vec::Vec;
 use core::mem::{size_of, size_of_val};
 

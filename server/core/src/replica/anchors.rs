@@ -3,11 +3,11 @@
 use super::Replica;
 use crate::base::id::Dot;
 use crate::base::idempotency::ReceiptChange;
-use crate::context::Context;
-use crate::delta::Delta;
+use crate::causal::context::Context;
+use crate::causal::delta::Delta;
+use crate::causal::version_vector::{Anchor, AnchorRecord, Anchors, VersionVector};
 use crate::rows;
 use crate::storage::Batch;
-use crate::version_vector::{Anchor, AnchorRecord, Anchors, VersionVector};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -5,7 +5,7 @@
 use super::Draft;
 use crate::base::expiry::Generation;
 use crate::base::id::ShardId;
-use crate::cell::{Cell, Sibling};
+use crate::causal::cell::{Cell, Sibling};
 use crate::counts::{Counted, Coverage, KeyCounts, Weight};
 use crate::rows::{self, CellWriter, CountedRow, HeadRow, KeyRef, Reweighed, RowContent, Tally};
 use crate::storage::{Overlay, Read, Space, StorageError};

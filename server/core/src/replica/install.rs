@@ -19,11 +19,11 @@ use crate::base::expiry::ClusterTime;
 use crate::base::hlc::Hlc;
 use crate::base::id::Dot;
 use crate::base::planted::Bug;
-use crate::cell::{Cell, Head, SlotId};
-use crate::frontier::Frontier;
+use crate::causal::cell::{Cell, Head, SlotId};
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::VersionVector;
 use crate::rows::{self, KeyRef, RowContent, ScanLimit, StagedRow, StoredStatus};
 use crate::storage::StorageError;
-use crate::version_vector::VersionVector;
 use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::vec::Vec;
 

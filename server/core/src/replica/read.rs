@@ -4,8 +4,8 @@
 use crate::base::id::Dot;
 use crate::base::name::Member;
 use crate::base::path::{Field, Path, PathKind};
-use crate::cell::{Cell, Sibling, Type};
-use crate::context::{Context, Seen};
+use crate::causal::cell::{Cell, Sibling, Type};
+use crate::causal::context::{Context, Seen};
 use crate::rows;
 use crate::storage::StorageError;
 use crate::types::bounded::Rights;

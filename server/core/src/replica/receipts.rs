@@ -1,13 +1,13 @@
 //! Receipts of requests with an `Idempotency-Key`, and increments that several nodes took. See
-//! [`crate::receipt`].
+//! [`crate::causal::receipt`].
 
 use super::edit::Edit;
 use crate::base::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
 use crate::base::name::{Bucket, Key};
 use crate::base::path::Path;
-use crate::cell::{Cell, Slot, SlotId};
-use crate::delta::Delta;
-use crate::receipt::{Double, Receipt};
+use crate::causal::cell::{Cell, Slot, SlotId};
+use crate::causal::delta::Delta;
+use crate::causal::receipt::{Double, Receipt};
 use crate::rows::{self, KeyRef, RowContent};
 use crate::storage::{Space, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,8 @@
 use super::edit::Edit;
 use crate::base::expiry::Generation;
 use crate::base::path::{Field, Path, PathKind};
+use crate::causal::delta::Spared;
 use crate::counts::{Coverage, Weight};
-use crate::delta::Spared;
 use crate::order::{Forest, OrderTree, Placed};
 use crate::order_tree::Pages;
 use crate::rows::{self, KeyRef, Reweighed};

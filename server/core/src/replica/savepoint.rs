@@ -5,11 +5,11 @@
 //! are leftovers, and the live rows of range tombstones.
 
 use super::{PurgeProgress, Replica};
-use crate::frontier::Frontier;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::{Anchors, VersionVector};
 use crate::merkle::NodeIndex;
 use crate::range_tombstones::RangeTombstones;
 use crate::rows::Tally;
-use crate::version_vector::{Anchors, VersionVector};
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 

@@ -4,15 +4,15 @@
 use super::wipe::WipeProgress;
 use super::{Draft, Replica, ReplicaStatus, StoredReplica};
 use crate::base::id::{Dot, OriginId, ShardId};
+use crate::causal::delta::Delta;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::VersionVector;
 use crate::counts::Coverage;
-use crate::delta::Delta;
 use crate::delta_log::{self, Cut};
-use crate::frontier::Frontier;
 use crate::merkle::{CountProgress, Tree};
 use crate::range_tombstones::RangeTombstones;
 use crate::rows::{self, KeptTree, LogRange, Origins, Remove, ScanLimit, StoredStatus};
 use crate::storage::{Batch, Overlay, Space, StorageError};
-use crate::version_vector::VersionVector;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -5,8 +5,8 @@ use super::keys;
 use super::sealed::{corrupt, open_row, put_row};
 use crate::base::codec::Encode as _;
 use crate::base::id::{OriginId, ShardId};
+use crate::causal::version_vector::{AnchorRecord, Anchors, VersionVector};
 use crate::storage::{Batch, Read, Space, StorageError};
-use crate::version_vector::{AnchorRecord, Anchors, VersionVector};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

@@ -6,7 +6,7 @@ use super::origins::Origins;
 use super::sealed::corrupt;
 use crate::base::id::ShardId;
 use crate::base::name::{Bucket, Key};
-use crate::cell::{Cell, Sibling};
+use crate::causal::cell::{Cell, Sibling};
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -11,13 +11,13 @@ use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::{ClusterTime, Generation};
 use crate::base::id::{Dot, OriginId, ShardId};
 use crate::base::name::Member;
-use crate::cell::{Cell, Payload, Sibling, Slot, SlotId};
-use crate::context::Seen;
+use crate::causal::cell::{Cell, Payload, Sibling, Slot, SlotId};
+use crate::causal::context::Seen;
+use crate::causal::delta::Effect;
+use crate::causal::receipt::{Double, Receipt};
+use crate::causal::version_vector::VersionVector;
 use crate::counts::Weight;
-use crate::delta::Effect;
-use crate::receipt::{Double, Receipt};
 use crate::storage::{Batch, Read, Space, StorageError, Visit};
-use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};
 

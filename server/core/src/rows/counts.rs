@@ -6,7 +6,7 @@ use crate::base::codec::{self, DecodeError, Encode as _, Reader};
 use crate::base::expiry::Generation;
 use crate::base::id::ShardId;
 use crate::base::name::Bucket;
-use crate::cell::SlotId;
+use crate::causal::cell::SlotId;
 use crate::counts::{Counted, Coverage, KeyCounts};
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;

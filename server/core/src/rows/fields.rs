@@ -8,7 +8,7 @@ use crate::base::codec::Encode;
 use crate::base::expiry::Generation;
 use crate::base::name::Member;
 use crate::base::path::{Field, Path};
-use crate::cell::{Cell, Sibling, Slot, SlotId};
+use crate::causal::cell::{Cell, Sibling, Slot, SlotId};
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -4,7 +4,7 @@
 use super::keys;
 use super::sealed::{open_row, put_row};
 use crate::base::codec::Encode as _;
-use crate::cell::Slot;
+use crate::causal::cell::Slot;
 use crate::storage::{Batch, Overlay, Read, Space, StorageError};
 use alloc::vec::Vec;
 

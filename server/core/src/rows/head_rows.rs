@@ -5,7 +5,7 @@ use super::keys::KeyRef;
 use super::origins::Origins;
 use super::sealed::get_row;
 use crate::base::codec::{DecodeError, Reader};
-use crate::cell::{Cell, Sibling, Type};
+use crate::causal::cell::{Cell, Sibling, Type};
 use crate::storage::{Read, StorageError};
 
 /// Reads the head of a key or field. It is empty if there is none.

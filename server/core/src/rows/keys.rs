@@ -7,7 +7,7 @@ use crate::base::id::{Dot, OriginId, ShardId};
 use crate::base::idempotency::{IdempotencyKey, KeyedRequest};
 use crate::base::name::{Bucket, Key, Member, with_joined};
 use crate::base::path::{Field, Path, PathKind, ROOT};
-use crate::cell::SlotId;
+use crate::causal::cell::SlotId;
 use crate::storage::{Space, StorageError};
 use alloc::vec::Vec;
 

@@ -11,7 +11,7 @@ use crate::base::codec::Encode;
 use crate::base::id::ShardId;
 use crate::base::name::{Bucket, Key};
 use crate::base::path::Path;
-use crate::cell::{Slot, SlotId};
+use crate::causal::cell::{Slot, SlotId};
 use crate::storage::{Batch, Overlay, Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -9,7 +9,7 @@ use crate::base::hlc::Hlc;
 use crate::base::id::{Dot, OriginId, Seq, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::version::FORMAT;
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -4,7 +4,7 @@ use super::keys::{self, KeyRef};
 use super::sealed::open_row;
 use crate::base::codec::Encode;
 use crate::base::path::PathKind;
-use crate::cell::{Slot, Type};
+use crate::causal::cell::{Slot, Type};
 use crate::counts::{Counted, GroupTotals};
 use crate::storage::{Read, Space, StorageError};
 use alloc::vec::Vec;

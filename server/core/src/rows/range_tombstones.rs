@@ -7,7 +7,7 @@ use crate::base::expiry::Generation;
 use crate::base::id::{Dot, ShardId};
 use crate::base::name::{Bucket, Key};
 use crate::base::path::Path;
-use crate::context::Seen;
+use crate::causal::context::Seen;
 use crate::storage::{Batch, Read, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, Range};

@@ -12,10 +12,10 @@
 use super::{Refusal, Stamp, View, head_if_missing};
 use crate::base::expiry::Generation;
 use crate::base::id::Dot;
-use crate::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit, TOTAL_MAX};
-use crate::context::Context;
-use crate::delta::Effect;
-use crate::receipt::Double;
+use crate::causal::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotSeen, SlotUnit, TOTAL_MAX};
+use crate::causal::context::Context;
+use crate::causal::delta::Effect;
+use crate::causal::receipt::Double;
 use crate::rows::{self, KeyRef};
 use crate::storage::{Read, StorageError};
 use crate::value::decimal::Decimal;

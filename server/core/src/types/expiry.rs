@@ -12,9 +12,9 @@ use crate::base::expiry::{ClusterTime, Generation};
 use crate::base::hlc::Hlc;
 use crate::base::id::Dot;
 use crate::base::path::Path;
-use crate::cell::{Cell, Head, Register, Sibling, Type};
-use crate::delta::{self, Effect};
-use crate::lives;
+use crate::causal::cell::{Cell, Head, Register, Sibling, Type};
+use crate::causal::delta::{self, Effect};
+use crate::causal::lives;
 use alloc::vec::Vec;
 
 /// The life of a key in which a write takes part.

@@ -4,8 +4,8 @@
 //! nothing and creates no delta. So it does not protect the key from a concurrent DELETE.
 
 use crate::base::id::Dot;
-use crate::cell::{Cell, Head, Sibling, Type};
-use crate::delta::Effect;
+use crate::causal::cell::{Cell, Head, Sibling, Type};
+use crate::causal::delta::Effect;
 use alloc::vec::Vec;
 
 /// Returns the highest or lowest number, or `None` if there is none of this type.

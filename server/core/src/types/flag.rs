@@ -6,9 +6,9 @@
 
 use super::removes_dot;
 use crate::base::id::Dot;
-use crate::cell::{Cell, Head, Sibling};
-use crate::context::Context;
-use crate::delta::Effect;
+use crate::causal::cell::{Cell, Head, Sibling};
+use crate::causal::context::Context;
+use crate::causal::delta::Effect;
 use alloc::vec::Vec;
 
 /// One operation on a flag.

@@ -3,7 +3,7 @@
 use super::counter::Slots;
 use super::{View, plain};
 use crate::base::path::{Field, Path};
-use crate::cell::{Cell, Sibling, Slot, SlotId};
+use crate::causal::cell::{Cell, Sibling, Slot, SlotId};
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
 use alloc::collections::BTreeMap;

@@ -6,9 +6,9 @@
 use super::register::has_room;
 use super::{Refusal, removed_heads};
 use crate::base::id::Dot;
-use crate::cell::{Blob, Cell, Head, Sibling, Type};
-use crate::context::Context;
-use crate::delta::Effect;
+use crate::causal::cell::{Blob, Cell, Head, Sibling, Type};
+use crate::causal::context::Context;
+use crate::causal::delta::Effect;
 
 /// Returns the values with their dots, ascending by dot.
 pub(crate) fn values(head: &Cell<Sibling>) -> impl Iterator<Item = (Dot, &Blob)> {

@@ -11,7 +11,7 @@ use super::stream::StreamOp;
 use super::{Refusal, Write};
 use crate::base::name::Member;
 use crate::base::path::Path;
-use crate::cell::Type;
+use crate::causal::cell::Type;
 use crate::value::decimal::Decimal;
 use crate::value::item_id::End;
 use crate::value::json::{Json, JsonKind};

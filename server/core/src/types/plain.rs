@@ -13,8 +13,8 @@
 use super::counter::{CounterOp, Slots};
 use super::{Refusal, Stamp, Target, Write, register, removed_heads};
 use crate::base::id::Dot;
-use crate::cell::{Cell, Head, Sibling, SlotUnit, Type};
-use crate::delta::Effect;
+use crate::causal::cell::{Cell, Head, Sibling, SlotUnit, Type};
+use crate::causal::delta::Effect;
 use crate::storage::StorageError;
 use crate::value::decimal::Decimal;
 use alloc::string::ToString as _;

@@ -1,6 +1,6 @@
 //! The reasons why a request fails.
 
-use crate::cell::Type;
+use crate::causal::cell::Type;
 use crate::storage::StorageError;
 use crate::value::json::JsonError;
 use alloc::vec::Vec;
@@ -26,7 +26,7 @@ pub enum Refusal {
         /// The type that the request names.
         named: Type,
     },
-    /// The value is longer than [`crate::cell::VALUE_BYTES_MAX`].
+    /// The value is longer than [`crate::causal::cell::VALUE_BYTES_MAX`].
     #[error("value too large: the limit is 8388608 bytes")]
     ValueTooLarge,
     /// The write has too many operations or members.

@@ -7,9 +7,9 @@
 use super::{Refusal, removed_heads};
 use crate::base::hlc::Hlc;
 use crate::base::id::Dot;
-use crate::cell::{Blob, Cell, Head, Register, Sibling, Type};
-use crate::context::Context;
-use crate::delta::Effect;
+use crate::causal::cell::{Blob, Cell, Head, Register, Sibling, Type};
+use crate::causal::context::Context;
+use crate::causal::delta::Effect;
 
 /// Maximum number of siblings after a PUT. Concurrent writes of several nodes may exceed it.
 pub const SIBLINGS_MAX: usize = 64;

@@ -7,9 +7,9 @@
 use super::{View, head_if_missing, partial_context, removes_dot};
 use crate::base::id::Dot;
 use crate::base::name::Member;
-use crate::cell::{Cell, Head, Sibling};
-use crate::context::Context;
-use crate::delta::Effect;
+use crate::causal::cell::{Cell, Head, Sibling};
+use crate::causal::context::Context;
+use crate::causal::delta::Effect;
 use crate::rows;
 use crate::storage::StorageError;
 use alloc::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use super::View;
 use crate::base::expiry::Generation;
-use crate::cell::{Cell, Sibling};
+use crate::causal::cell::{Cell, Sibling};
 use crate::counts::KeyCounts;
 use crate::range_tombstones::HIDDEN_ROWS_MAX;
 use crate::rows::{self, Narrowed, RowContent};

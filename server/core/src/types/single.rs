@@ -4,7 +4,7 @@ use super::counter::Slots;
 use super::plain::{self, Number};
 use super::{Value, View, register};
 use crate::base::name::ContentType;
-use crate::cell::{Cell, Sibling, Type};
+use crate::causal::cell::{Cell, Sibling, Type};
 use crate::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

@@ -9,7 +9,7 @@ use super::stream::{self, StreamChange, StreamOp};
 use super::{Failure, Stamp, Target, View, Write, Written};
 use crate::base::expiry::Generation;
 use crate::base::path::{Field, Path, PathKind};
-use crate::delta::{self, Effect, SlotEnd, Spared};
+use crate::causal::delta::{self, Effect, SlotEnd, Spared};
 use crate::storage::StorageError;
 use crate::value::item_id::End;
 use crate::value::stream_entry::EntryId;

@@ -5,7 +5,7 @@ use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::plain_key::PlainType;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;

@@ -8,7 +8,7 @@ use crate::error::Error;
 use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::base::name::Member;
 use meridian_core::base::path::Field;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::Write;
 use meridian_core::types::document::{JsonAction, JsonOp};

@@ -4,7 +4,7 @@ use super::values::{self, ITEM_BYTES};
 use crate::call::{Budget, Call, Name};
 use crate::error::Error;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::cell::{Blob, Type};
+use meridian_core::causal::cell::{Blob, Type};
 use meridian_core::replica::write::{OPERATIONS_MAX, Write, Written};
 use meridian_core::types::elements::{Elements, TRIMMED_MAX};
 use meridian_core::types::list::{Item, ListChange, ListOp};

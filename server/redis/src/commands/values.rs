@@ -6,7 +6,7 @@ use crate::error::Error;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::Field;
-use meridian_core::cell::{Blob, Type};
+use meridian_core::causal::cell::{Blob, Type};
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::Refusal;

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use meridian_api::error::Code;
 use meridian_api::{input, ttl};
 use meridian_core::base::name::Bucket;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::listing::{Entry, ListedValue, Query};
 use meridian_core::policy::{self, OPERATIONS, Policy};
 use serde::{Serialize, Serializer};

@@ -14,7 +14,7 @@ use meridian_api::input;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::Path;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::document::{JsonAction, JsonOp};

@@ -12,7 +12,7 @@ use super::ledger::{LedgerEntry, NEVER};
 use crate::sim::Simulation;
 use crate::sim::machine::{Machine, node_id};
 use crate::sim::plan::FaultKind;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 
 /// Interval between searches for late writes, in milliseconds.
 const SEARCH_MS: u64 = 100;

@@ -5,8 +5,8 @@ use super::SHORT_MS;
 use super::items::{Bits, Intent, Items, bits, numbers};
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::id::Dot;
-use meridian_core::cell::Type;
-use meridian_core::version_vector::VersionVector;
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::version_vector::VersionVector;
 use std::collections::BTreeSet;
 use std::fmt;
 

@@ -10,7 +10,7 @@
 
 use super::items::{Bits, Intent, bits, numbers};
 use super::ledger::{KeyLedger, LedgerEntry, Moment, NEVER, Showing, listed};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use std::fmt;
 
 /// The number of times that each promise was at stake.

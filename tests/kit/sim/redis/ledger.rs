@@ -13,7 +13,7 @@
 //!   a counter that it had incremented before, and that was deleted or reset meanwhile.
 
 use meridian_core::base::id::Dot;
-use meridian_core::version_vector::VersionVector;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_redis::reply::Reply;
 use rand::RngExt;
 use rand::seq::IndexedRandom;

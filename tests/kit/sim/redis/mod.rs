@@ -14,7 +14,7 @@ use super::machine::{Machine, index_of, node_id};
 use ledger::{Edit, RedisEdits, Shape};
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::{Bucket, Key, MEMBER_BYTES_MAX};
-use meridian_core::version_vector::VersionVector;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::reply::Reply;

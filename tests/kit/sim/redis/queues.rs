@@ -6,7 +6,7 @@
 
 use super::Simulation;
 use meridian_core::base::id::Dot;
-use meridian_core::version_vector::VersionVector;
+use meridian_core::causal::version_vector::VersionVector;
 use meridian_redis::reply::Reply;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;

@@ -7,7 +7,7 @@ use super::limits::NodeLimits;
 use super::repeats::Repeats;
 use super::source::{FileForm, ImportFile, Records};
 use crate::cli::terminal::{escape_bytes, escape_line};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use std::io::{self, Write};
 
 /// A file, and the options for reading it.

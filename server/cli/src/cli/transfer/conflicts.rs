@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of keys that are read at the same time.

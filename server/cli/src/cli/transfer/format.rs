@@ -14,7 +14,7 @@ use meridian_api::value::{DEPTH_MAX, Embedded, bytes_of, depth, is_json};
 use meridian_client::Code;
 use meridian_core::base::name::{Bucket, ContentType, Key, MEMBER_BYTES_MAX};
 use meridian_core::base::path::Path;
-use meridian_core::cell::{Type, VALUE_BYTES_MAX};
+use meridian_core::causal::cell::{Type, VALUE_BYTES_MAX};
 use meridian_core::types::document::check_places;
 use meridian_core::value::json::Json;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -16,7 +16,7 @@ use meridian_api::sorted::ScoredMember;
 use meridian_api::strong::is_strong;
 use meridian_client::{Client, Code, Method, Request};
 use meridian_core::base::name::Bucket;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::value::json::Json;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;

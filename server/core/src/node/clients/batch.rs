@@ -8,7 +8,7 @@ use crate::base::id::{Dot, ShardId};
 use crate::base::idempotency::KeyedRequest;
 use crate::base::name::ShardCount;
 use crate::base::planted::{Bug, Planted};
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use crate::node::{Node, Step};
 use crate::replica::read::{self, ReadResult};
 use crate::replica::write::{PreparedWrite, WriteRequest};

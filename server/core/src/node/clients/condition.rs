@@ -2,7 +2,7 @@
 
 use super::level::Level;
 use crate::base::id::ShardId;
-use crate::version_vector::VersionVector;
+use crate::causal::version_vector::VersionVector;
 
 /// A request that waits.
 #[derive(Clone, Debug, PartialEq, Eq)]

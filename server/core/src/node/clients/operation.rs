@@ -1,7 +1,7 @@
 //! The writes that a node takes from clients, and its replies.
 
 use crate::base::name::{Bucket, Key};
-use crate::context::Context;
+use crate::causal::context::Context;
 use crate::replica::read::{ReadRequest, ReadResult};
 use crate::replica::write::{WriteRequest, Written};
 use crate::types::Refusal;

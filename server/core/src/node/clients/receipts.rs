@@ -16,7 +16,7 @@
 use crate::base::expiry::ClusterTime;
 use crate::base::id::ShardId;
 use crate::base::idempotency::{IdempotencyKey, KeyTimes, ReceiptChange};
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::node::shard::{Shard, Shards};

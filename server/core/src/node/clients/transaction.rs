@@ -10,7 +10,7 @@ use crate::base::expiry::ClusterTime;
 use crate::base::id::{Dot, NodeId, ShardId};
 use crate::base::name::{Bucket, ShardCount};
 use crate::base::planted::Bug;
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use crate::feed::FeedSource;
 use crate::node::savepoint::BeforeWrites;
 use crate::node::seam::Now;

@@ -7,7 +7,7 @@
 //!
 //! All deltas but the first are marked. Messages and parking never divide a unit.
 
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 
 /// Maximum size of a unit in bytes, so that it fits a message. A larger one is undone in a queue
 /// database, and divided elsewhere.

@@ -15,11 +15,11 @@
 
 use crate::base::id::{OriginId, ShardId};
 use crate::base::planted::Bug;
+use crate::causal::version_vector::VersionVector;
 use crate::message::Message;
 use crate::node::{Node, Now, Room};
 use crate::replica::Draft;
 use crate::storage::{Disk, StorageError};
-use crate::version_vector::VersionVector;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -8,8 +8,8 @@
 //! before a replica that needs a repair. Ordinary pulls make up for a portion that is lost.
 
 use crate::base::id::{Dot, NodeId};
+use crate::causal::version_vector::VersionVector;
 use crate::node::clients::condition::Condition;
-use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The portions that are under way between a home and the other holders.

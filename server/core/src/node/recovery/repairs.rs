@@ -12,7 +12,8 @@
 use super::open_repairs::Repair;
 use crate::base::id::{Dot, NodeId, ShardId};
 use crate::base::planted::Bug;
-use crate::frontier::Frontier;
+use crate::causal::frontier::Frontier;
+use crate::causal::version_vector::{ORIGINS_MAX, VersionVector};
 use crate::message::RepairRequestId;
 use crate::node::seam::Figures;
 use crate::node::shard::{Job, PeerState};
@@ -21,7 +22,6 @@ use crate::repair::{Received, Receiver, RepairRequest, RepairResponse, ReplicaSn
 use crate::replica::{Draft, ReplicaStatus};
 use crate::rows::{self, ScanLimit};
 use crate::storage::{Overlay, Snapshot, StorageError};
-use crate::version_vector::{ORIGINS_MAX, VersionVector};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 

@@ -10,6 +10,7 @@
 
 use super::open_repairs::RepairSource;
 use crate::base::id::{NodeId, OriginId, ShardId};
+use crate::causal::version_vector::VersionVector;
 use crate::message::{Message, RepairRequestId};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::window::{Arrival, Window};
@@ -18,7 +19,6 @@ use crate::node::{Config, Node, Output, Step};
 use crate::repair::{ReadOptions, RepairRefusal, RepairRequest, RepairResponse, Source};
 use crate::rows::Origins;
 use crate::storage::{Snapshot, StorageError};
-use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

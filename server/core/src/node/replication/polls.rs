@@ -19,6 +19,7 @@ use super::freshness::Freshness;
 use super::polled_peer::PolledPeer;
 use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::planted::Bug;
+use crate::causal::version_vector::VersionVector;
 use crate::coordinator::Coordinator;
 use crate::merkle::{self, Tree};
 use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
@@ -27,7 +28,6 @@ use crate::node::cluster::membership::Membership;
 use crate::node::shard::{PeerState, Shard, Shards};
 use crate::node::{Node, Now, Output, Step};
 use crate::storage::StorageError;
-use crate::version_vector::VersionVector;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

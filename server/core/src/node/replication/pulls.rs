@@ -31,10 +31,10 @@
 
 use super::window::{Arrival, Window};
 use crate::base::id::{NodeId, ShardId};
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
+use crate::causal::version_vector::VersionVector;
 use crate::message::Message;
 use crate::node::{Config, Node, Now, Output};
-use crate::version_vector::VersionVector;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

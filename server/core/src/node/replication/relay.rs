@@ -19,7 +19,7 @@
 use super::polls::Polls;
 use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::shard_table::ShardRanges;
-use crate::delta::Delta;
+use crate::causal::delta::Delta;
 use crate::message::{Message, PollId, PollScope};
 use crate::node::cluster::membership::Membership;
 use crate::node::{Now, Output};

@@ -9,7 +9,7 @@ pub(super) mod demands;
 use super::{Node, Output, Step};
 use crate::base::expiry::Generation;
 use crate::base::id::NodeId;
-use crate::delta::{Change, Delta};
+use crate::causal::delta::{Change, Delta};
 use crate::message::Message;
 use crate::rights_request::RightsRequest;
 use crate::room::Room;

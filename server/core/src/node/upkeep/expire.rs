@@ -21,7 +21,7 @@ use super::purge_round::{PurgePhase, PurgeRound};
 use crate::base::expiry::ClusterTime;
 use crate::base::id::{NodeId, ShardId};
 use crate::base::planted::Bug;
-use crate::delta::SlotEnd;
+use crate::causal::delta::SlotEnd;
 use crate::feed::FeedSource;
 use crate::node::clients::completeness::Completeness;
 use crate::node::clients::condition::{Condition, Wait};

@@ -5,6 +5,7 @@
 //! cut off. Writes do nothing for this: the size is checked at each poll, and after each portion.
 
 use crate::base::id::ShardId;
+use crate::causal::version_vector::VersionVector;
 use crate::delta_log::{self, Cut};
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{Shard, Shards};
@@ -12,7 +13,6 @@ use crate::node::{Config, Node, Step};
 use crate::replica::Draft;
 use crate::room::Room;
 use crate::storage::StorageError;
-use crate::version_vector::VersionVector;
 use alloc::vec::Vec;
 
 /// Maximum size of the logs that a nearly full disk keeps although all holders have the deltas, in

@@ -20,12 +20,12 @@ use super::shard::{Job, PeerState};
 use super::{Members, Node, Now, Output, Step};
 use crate::base::id::{NodeId, ShardId};
 use crate::base::version::Version;
+use crate::causal::version_vector::{ORIGINS_MAX, VersionVector};
 use crate::merkle;
 use crate::replica::{Draft, ReplicaStatus};
 use crate::rows::{self, Remove, ScanLimit};
 use crate::storage::{Disk, Overlay, Space, StorageError};
 use crate::strong::Strong;
-use crate::version_vector::{ORIGINS_MAX, VersionVector};
 use alloc::vec::Vec;
 
 impl Node {

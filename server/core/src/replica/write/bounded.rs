@@ -3,8 +3,8 @@
 use super::{DefaultTtl, Existing, WriteRequest};
 use crate::base::expiry::Lifetime;
 use crate::base::path::Path;
-use crate::cell::{Head, Type};
-use crate::delta::Effect;
+use crate::causal::cell::{Head, Type};
+use crate::causal::delta::Effect;
 use crate::types::bounded::Rights;
 use crate::types::counter::CounterOp;
 use crate::types::{Failure, Refusal, Stamp, Written, head_if_missing};

@@ -3,9 +3,9 @@
 use super::Existing;
 use crate::base::expiry::Generation;
 use crate::base::path::{Path, PathKind};
-use crate::cell::{Sibling, Type};
+use crate::causal::cell::{Sibling, Type};
+use crate::causal::delta::{self, Effect, SlotEnd};
 use crate::counts::Counted;
-use crate::delta::{self, Effect, SlotEnd};
 use crate::rows::Parts;
 use crate::storage::StorageError;
 use crate::types::counter::Slots;

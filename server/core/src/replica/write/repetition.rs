@@ -3,7 +3,7 @@
 use super::{PreparedWrite, WriteRequest};
 use crate::base::id::Dot;
 use crate::base::path::{Field, PathKind};
-use crate::cell::Type;
+use crate::causal::cell::Type;
 use crate::rows::{self, KeyRef};
 use crate::storage::StorageError;
 use crate::types::bounded::Rights;

@@ -2,7 +2,7 @@
 
 use super::place;
 use crate::base::path::{Field, Path};
-use crate::cell::{Cell, Sibling, SlotId, Type};
+use crate::causal::cell::{Cell, Sibling, SlotId, Type};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;

@@ -20,10 +20,10 @@ use super::{
     removes_dot, update,
 };
 use crate::base::path::Path;
-use crate::cell::{Cell, Head, Sibling, Slot, SlotId, Type};
-use crate::context::Context;
+use crate::causal::cell::{Cell, Head, Sibling, Slot, SlotId, Type};
+use crate::causal::context::Context;
+use crate::causal::delta::{self, Effect};
 use crate::counts::Counted;
-use crate::delta::{self, Effect};
 use crate::rows::{self, FieldRow};
 use crate::storage::StorageError;
 use alloc::borrow::Cow;

@@ -3,7 +3,7 @@
 use super::in_order;
 use crate::base::name::Member;
 use crate::base::path::{Field, Path};
-use crate::cell::{Cell, Sibling, Slot, SlotId, Type};
+use crate::causal::cell::{Cell, Sibling, Slot, SlotId, Type};
 use crate::rows::{self, FieldName, FieldRow};
 use crate::storage::StorageError;
 use crate::types::counter::Slots;

@@ -4,7 +4,7 @@ use super::Scored;
 use crate::base::expiry::Generation;
 use crate::base::id::Dot;
 use crate::base::path::{Path, PathKind};
-use crate::cell::{Cell, Head, Sibling, SlotId};
+use crate::causal::cell::{Cell, Head, Sibling, SlotId};
 use crate::rows::{self, FieldRow, KeyRef, Origins};
 use crate::storage::{Read, StorageError};
 use crate::types::View;

@@ -23,7 +23,7 @@ use meridian_core::awaited::Awaited;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::Dot;
 use meridian_core::base::name::ContentType;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::types::Value;
 use meridian_core::types::ordered::{PageOrder, RankQuery};

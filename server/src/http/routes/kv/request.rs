@@ -14,8 +14,8 @@ use meridian_api::kv::KEY64;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::idempotency::KeyedRequest;
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::cell::Type;
-use meridian_core::context::Context;
+use meridian_core::causal::cell::Type;
+use meridian_core::causal::context::Context;
 use meridian_core::replica::write::{Write, WriteRequest};
 use std::sync::LazyLock;
 

@@ -26,7 +26,7 @@ use meridian_api::level::Unconfirmed;
 use meridian_api::sorted::Score;
 use meridian_core::awaited::Awaited;
 use meridian_core::base::name::ContentType;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::types::Value;
 use meridian_core::types::elements::Removal;

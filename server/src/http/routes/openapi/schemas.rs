@@ -9,7 +9,7 @@ use crate::service::request::LIMIT_MAX;
 use meridian_api::listing::{KeyEntry, KeyPage};
 use meridian_api::{self as api, contents, token};
 use meridian_core::base::name::{BUCKET_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX};
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};

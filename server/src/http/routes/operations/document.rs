@@ -6,7 +6,7 @@ use crate::http::answer::ApiError;
 use crate::http::names::key_type;
 use meridian_api::error::Code;
 use meridian_api::name::from_text;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::Json;

@@ -5,7 +5,7 @@ use crate::elements::{entry_fields, entry_id, item_id, restored};
 use crate::http::answer::ApiError;
 use crate::http::names::key_type;
 use meridian_api::input;
-use meridian_core::cell::Blob;
+use meridian_core::causal::cell::Blob;
 use meridian_core::replica::write::Write;
 use meridian_core::types::list::ListOp;
 use meridian_core::types::stream::{NewId, StreamOp};

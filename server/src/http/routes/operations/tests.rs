@@ -4,7 +4,7 @@ use super::json::DEPTH_MAX;
 use super::*;
 use meridian_core::base::expiry::Ttl;
 use meridian_core::base::name::ContentType;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 
 fn code(body: &str) -> Code {
     parse(body.as_bytes()).expect_err(body).problem.code

@@ -11,7 +11,7 @@ use crate::service::strong::StrongOptions;
 use hyper::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use meridian_api::error::Code;
 use meridian_api::strong::revision_of;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::strong::{LeaseId, Precondition};
 use std::sync::LazyLock;
 

@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
 use hyper::StatusCode;
 use meridian_api::header;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use meridian_core::replica::write::Written;
 use meridian_core::types::Value;
 use std::time::SystemTime;

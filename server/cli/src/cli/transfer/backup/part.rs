@@ -3,7 +3,7 @@
 use crate::cli::transfer::format::{RECORD_BYTES_MAX, Record, RecordValue, in_batch};
 use crate::line::ExportLine;
 use meridian_core::base::name::Bucket;
-use meridian_core::cell::Type;
+use meridian_core::causal::cell::Type;
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
 use std::ops::Range;

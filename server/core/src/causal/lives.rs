@@ -10,7 +10,7 @@
 //!   again.
 
 use crate::base::expiry::{ClusterTime, Generation};
-use crate::cell::{Cell, Sibling};
+use crate::causal::cell::{Cell, Sibling};
 
 impl Sibling {
     /// True until the expiry time of the sibling.

@@ -8,8 +8,8 @@
 
 use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
 use crate::base::id::Dot;
-use crate::cell::{SLOT_SEEN_BYTES_MIN, SlotSeen};
-use crate::version_vector::{Anchors, VersionVector};
+use crate::causal::cell::{SLOT_SEEN_BYTES_MIN, SlotSeen};
+use crate::causal::version_vector::{Anchors, VersionVector};
 use alloc::vec::Vec;
 
 /// Maximum number of single deltas beside a vector. Beyond it, the lowest ones are dropped. This is

@@ -8,9 +8,9 @@ use crate::base::id::{Dot, OriginId, SEQ_MAX};
 use crate::base::idempotency::{IdempotencyKey, KeyedRequest, ReceiptChange};
 use crate::base::name::{Bucket, Key, Member};
 use crate::base::path::{Path, ROOT};
-use crate::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling, SlotUnit};
-use crate::context::Seen;
-use crate::version_vector::VersionVector;
+use crate::causal::cell::{self, Head, SLOT_SEEN_BYTES_MIN, Sibling, SlotUnit};
+use crate::causal::context::Seen;
+use crate::causal::version_vector::VersionVector;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

@@ -28,7 +28,7 @@ pub struct SlotId {
 
 impl SlotId {
     /// The slot with the amount by which all other slots count too much, as a negative total. No
-    /// run has this origin. See [`crate::receipt`].
+    /// run has this origin. See [`crate::causal::receipt`].
     pub const EXCESS: SlotId = SlotId { origin: OriginId(0), birth: 0 };
 
     /// Returns the delta of the slot's first increment.

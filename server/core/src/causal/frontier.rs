@@ -10,8 +10,8 @@
 
 use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Reader};
 use crate::base::id::Dot;
-use crate::delta::Delta;
-use crate::version_vector::VersionVector;
+use crate::causal::delta::Delta;
+use crate::causal::version_vector::VersionVector;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 

@@ -3,7 +3,7 @@
 use super::Effect;
 use crate::base::id::NodeId;
 use crate::base::path::{Path, PathKind};
-use crate::cell::{Head, Sibling, SlotUnit};
+use crate::causal::cell::{Head, Sibling, SlotUnit};
 use crate::value::group_record;
 use crate::value::item_id::ItemId;
 use crate::value::json::Json;

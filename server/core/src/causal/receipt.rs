@@ -12,8 +12,8 @@ use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::Generation;
 use crate::base::id::{Dot, OriginId, Seq};
 use crate::base::path::{Path, PathKind};
-use crate::cell::{Slot, SlotId, total};
-use crate::delta::{self, Change, Delta, Effect};
+use crate::causal::cell::{Slot, SlotId, total};
+use crate::causal::delta::{self, Change, Delta, Effect};
 use alloc::vec::Vec;
 
 /// A receipt of one copy of a request. It is stored under the dot of the copy.
@@ -139,7 +139,7 @@ const COPY_BYTES_MIN: usize = 10;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cell::RunningTotal;
+    use crate::causal::cell::RunningTotal;
 
     #[test]
     fn an_increment_with_several_copies_counts_once_until_a_reset_has_seen_one() {
