@@ -15,7 +15,7 @@ use meridian_core::message::Message;
 use meridian_core::promise::PromiseContent;
 use meridian_core::publication::ChannelMessage;
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_core::strong::StrongContent;
 use meridian_redis::table::{self, Action};
 use meridian_tests::decoders::{self, commands, samples};

@@ -4,7 +4,7 @@
 //! rows in their databases are counted. One counter does not expire, and its rows must be found.
 
 use anyhow::{Context, Result, ensure};
-use meridian_core::storage::{Read, Space};
+use meridian_core::store::storage::{Read, Space};
 use meridian_harness::{Cluster, NodeProcess, Scratch};
 use meridian_server::disk::data_dir::DataDir;
 use serde_json::{Value as Json, json};

@@ -13,7 +13,7 @@ use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::{Config, Input, Node, Now, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::salvage::Survey;
-use meridian_core::storage::{Batch, Read, Space, StorageError};
+use meridian_core::store::storage::{Batch, Read, Space, StorageError};
 use meridian_core::types::Refusal;
 use meridian_server::disk::data_dir::{DataDir, DataDirError};
 use meridian_server::disk::rocks::Rocks;

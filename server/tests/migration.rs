@@ -6,7 +6,7 @@ use meridian_core::base::version::FORMAT;
 use meridian_core::coordinator::CoordinatorConfig;
 use meridian_core::migration::Migration;
 use meridian_core::node::{Config, Node, OpenError};
-use meridian_core::storage::{Batch, MemStorage, Read as _, Space, Storage as _};
+use meridian_core::store::storage::{Batch, MemStorage, Read as _, Space, Storage as _};
 use meridian_server::disk::rocks::Rocks;
 use meridian_tests::released;
 use std::ops::ControlFlow;

@@ -9,7 +9,7 @@ use meridian_chaos::drill::{self, DrillOptions};
 use meridian_chaos::faults::ChaosFault;
 use meridian_chaos::run::{self, ChaosOptions};
 use meridian_chaos::sites::Profile;
-use meridian_core::storage::{Read as _, Space};
+use meridian_core::store::storage::{Read as _, Space};
 use meridian_harness::http::Client;
 use meridian_harness::{Cluster, Scratch, binary, copy_directory, eventually, members, sized};
 use meridian_server::disk::rocks::damaged::SalvageDb;

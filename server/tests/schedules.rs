@@ -4,7 +4,9 @@
 //! A schedule must run exactly as on disks in memory, with identical messages. So the results of
 //! the longer runs in memory are valid for RocksDB too.
 
-use meridian_core::storage::{self, Batch, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
+use meridian_core::store::storage::{
+    self, Batch, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit,
+};
 use meridian_server::disk::rocks::{Rocks, Sizes};
 use meridian_tests::faults::Fault;
 use meridian_tests::schedule::{self, Disk, ScheduleFigures, run_many, run_many_on};

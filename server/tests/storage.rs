@@ -1,7 +1,7 @@
 //! The RocksDB storage, which must pass the conformance suite, and the data directory.
 
-use meridian_core::rows::split_slot;
-use meridian_core::storage::{Batch, Read, Space};
+use meridian_core::store::rows::split_slot;
+use meridian_core::store::storage::{Batch, Read, Space};
 use meridian_server::disk::data_dir::{DataDir, DataDirError, is_in_use};
 
 use meridian_server::disk::rocks::{Rocks, Snapshot};

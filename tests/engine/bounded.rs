@@ -5,7 +5,7 @@ use crate::wipes::restart;
 use meridian_core::causal::cell::Type;
 use meridian_core::node::{Input, Members, Reply};
 use meridian_core::replica::write::Write;
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_core::types::Refusal;
 use meridian_tests::lab::{Lab, increment, node_id, write_of};
 

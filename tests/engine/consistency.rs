@@ -18,7 +18,7 @@ use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Now, OpenError, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest, Written};
-use meridian_core::storage::{Space, Storage};
+use meridian_core::store::storage::{Space, Storage};
 use meridian_core::types::map::FieldWrite;
 use meridian_core::types::{Refusal, Value};
 use meridian_tests::lab::{

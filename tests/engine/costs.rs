@@ -17,7 +17,7 @@ use meridian_core::message::Message;
 use meridian_core::node::{Input, Now, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
-use meridian_core::storage::{
+use meridian_core::store::storage::{
     Disk, DiskSnapshot, Look, MemStorage, Read, Space, Storage, StorageError, Visit,
 };
 use meridian_core::types::Refusal;

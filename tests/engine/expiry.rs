@@ -9,11 +9,11 @@ use meridian_core::coordinator::{Copies, Holders, Placement};
 use meridian_core::inspect::{Finding, inspect};
 use meridian_core::listing::{self, Query, Replicas};
 use meridian_core::node::{Config, Input, Members, Node, Now, Operation, Reply};
-use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, WriteRequest};
-use meridian_core::rows::KeyRef;
-use meridian_core::storage::{Batch, Space, Storage};
+use meridian_core::store::range_tombstones::LiveRows;
+use meridian_core::store::rows::KeyRef;
+use meridian_core::store::storage::{Batch, Space, Storage};
 use meridian_core::types::View;
 use meridian_core::types::hidden::GENERATIONS_KEPT;
 use meridian_tests::lab::{

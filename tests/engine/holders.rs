@@ -9,7 +9,7 @@ use meridian_core::message::{Message, PollId, PollScope};
 use meridian_core::node::{Condition, Config, Input, Members, Node, Now, Operation, Output, Room, Wait};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::Write;
-use meridian_core::storage::{MemStorage, Storage};
+use meridian_core::store::storage::{MemStorage, Storage};
 use meridian_core::types::Refusal;
 use meridian_tests::lab::{Lab, SHARD, add, config, increment, node_id, put};
 

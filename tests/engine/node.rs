@@ -14,10 +14,12 @@ use meridian_core::message::Message;
 use meridian_core::node::{
     Config, Input, Members, Now, OpenError, Operation, Output, Reply, Request, Room, Turn,
 };
-use meridian_core::range_tombstones::RANGE_TOMBSTONES_MAX;
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::replica::write::Write;
-use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
+use meridian_core::store::range_tombstones::RANGE_TOMBSTONES_MAX;
+use meridian_core::store::storage::{
+    Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit,
+};
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::register::SIBLINGS_MAX;
 use meridian_core::types::{Refusal, Value};

@@ -10,7 +10,7 @@ use meridian_core::coordinator::{
 use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Level, Node, Output, Wait};
 use meridian_core::replica::write::Write;
-use meridian_core::storage::MemStorage;
+use meridian_core::store::storage::MemStorage;
 use meridian_tests::lab::{Lab, SHARD, config, increment, node_id, put};
 
 /// Returns nodes with coordinators that have formed a cluster.

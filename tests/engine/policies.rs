@@ -7,7 +7,7 @@ use meridian_core::node::{Config, Input, Operation, Reply, Request};
 use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, Written};
-use meridian_core::storage::{Batch, Space, Storage};
+use meridian_core::store::storage::{Batch, Space, Storage};
 use meridian_core::types::Refusal;
 use meridian_tests::lab::{Lab, bucket, config, increment, key, put, reset, write_of};
 

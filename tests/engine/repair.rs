@@ -13,7 +13,7 @@ use meridian_core::message::Message;
 use meridian_core::node::{Config, Figures, Input, Members, Output};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRequest, RepairResponse};
 use meridian_core::replica::ReplicaStatus;
-use meridian_core::storage::{Batch, Space, Storage};
+use meridian_core::store::storage::{Batch, Space, Storage};
 use meridian_tests::lab::{Lab, SHARD, config, node_id, put};
 
 const N1: usize = 0;

@@ -4,7 +4,7 @@
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::node::{Config, Input, Members, Reply};
 use meridian_core::replica::write::Write;
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_core::types::Refusal;
 use meridian_tests::lab::{Lab, add, config, field, increment, keyed, node_id, put, remove, reset};
 use rand::{RngExt, SeedableRng};

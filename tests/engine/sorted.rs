@@ -2,7 +2,7 @@
 
 use crate::commands::{assert_logarithmic, counted, measure, say};
 use crate::wipes::{all_say, fill, restart, settle};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_harness::sized;
 use meridian_tests::lab::config;
 

@@ -1,7 +1,7 @@
 //! Storages: the conformance tests and crashes of the storage in memory, and the overlay through
 //! which a turn reads its own changes.
 
-use meridian_core::storage::{Batch, MemStorage, Overlay, Read, Space, Storage};
+use meridian_core::store::storage::{Batch, MemStorage, Overlay, Read, Space, Storage};
 use meridian_tests::storage_suite::{conforms, scan, scan_back};
 use proptest::collection::vec;
 use proptest::prelude::*;

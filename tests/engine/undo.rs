@@ -3,7 +3,7 @@
 use meridian_core::base::id::ShardId;
 use meridian_core::node::{Config, Now, Transaction};
 use meridian_core::replica::write::{Write, WriteRequest};
-use meridian_core::rows::KeyRef;
+use meridian_core::store::rows::KeyRef;
 use meridian_core::types::Refusal;
 use meridian_tests::lab::{self, Lab, add, bucket, field, increment, key, put, remove};
 use proptest::collection::vec;
@@ -58,7 +58,7 @@ proptest! {
             let results = node.transaction(Now { mono_ms: 9_000, wall_ms: 9_000 }, disk, run).unwrap();
             let turn = node.end_turn();
             let replica = node.replica(SHARD).unwrap();
-            let root = replica.tree().map(meridian_core::merkle::Tree::root);
+            let root = replica.tree().map(meridian_core::store::merkle::Tree::root);
             let state = (replica.vector().clone(), replica.frontier().clone(), replica.log_bytes(), root);
             (results, turn.batch, turn.outputs, state, replica.range_tombstones().len(), node.has_work())
         });

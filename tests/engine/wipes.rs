@@ -5,7 +5,7 @@ use meridian_core::base::id::NodeId;
 use meridian_core::base::name::Bucket;
 use meridian_core::feed::{FeedPosition, KeyChange, Progress, Selection};
 use meridian_core::node::{Config, Input, Now, Output};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_core::types::View;
 use meridian_redis::reply::Reply;
 use meridian_tests::lab::{Lab, SHARD, config};

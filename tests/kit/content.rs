@@ -13,7 +13,7 @@ use meridian_core::base::name::{Key, Member};
 use meridian_core::base::path::{Field, Path};
 use meridian_core::causal::cell::{Cell, Sibling, Slot};
 use meridian_core::node::Node;
-use meridian_core::storage::{Read, Space, StorageError};
+use meridian_core::store::storage::{Read, Space, StorageError};
 use std::collections::BTreeMap;
 
 /// The visible content of a replica, by key and path.

@@ -11,7 +11,6 @@ use meridian_core::base::id::{NodeId, OriginId, RequestId, ShardId};
 use meridian_core::base::name::{Bucket, Key, ShardCount};
 use meridian_core::causal::cell::{Cell, Head, Sibling, Type};
 use meridian_core::causal::context::Context;
-use meridian_core::merkle::Tree;
 use meridian_core::message::Message;
 use meridian_core::node::{
     AtomicBatch, Config, Input, Members, Node, Now, OpenError, Operation, Output, Reply, Request,
@@ -19,7 +18,8 @@ use meridian_core::node::{
 use meridian_core::replica::Replica;
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, Written};
-use meridian_core::storage::{MemStorage, Space, Storage};
+use meridian_core::store::merkle::Tree;
+use meridian_core::store::storage::{MemStorage, Space, Storage};
 use meridian_core::types::Refusal;
 use meridian_redis::store::Audience;
 

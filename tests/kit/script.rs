@@ -53,7 +53,7 @@ use meridian_core::causal::context::Context;
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Members, Operation, Reply, Room};
 use meridian_core::replica::write::{Write, WriteRequest};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_core::types::Written;
 use meridian_core::types::sorted::SortedChange;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! A conformance suite for implementations of `Storage`.
 
 use anyhow::{Result, ensure};
-use meridian_core::storage::{Batch, Read, Space, Storage};
+use meridian_core::store::storage::{Batch, Read, Space, Storage};
 use std::ops::ControlFlow;
 
 /// A row as it is read back.

@@ -3,7 +3,7 @@
 
 use crate::DiskOptions;
 use anyhow::{Context as _, ensure};
-use meridian_core::storage::{Batch, Read as _, Space};
+use meridian_core::store::storage::{Batch, Read as _, Space};
 use meridian_server::disk::rocks::Rocks;
 use serde::Serialize;
 use std::fs::{self, File};

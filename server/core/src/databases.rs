@@ -5,8 +5,8 @@
 
 use crate::base::id::ShardId;
 use crate::base::name::{Bucket, Key};
-use crate::rows;
-use crate::storage::{Read, Space};
+use crate::store::rows;
+use crate::store::storage::{Read, Space};
 use crate::types::flag::FlagOp;
 use crate::types::{Failure, Refusal, Write};
 

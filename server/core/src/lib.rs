@@ -17,14 +17,7 @@ pub mod causal;
 pub mod round;
 
 // -- one replica ----------------------------------------------------------------------------------
-pub mod storage;
-pub mod merkle;
-mod order;
-pub mod counts;
-pub mod rows;
-mod order_tree;
-pub mod wipes;
-pub mod range_tombstones;
+pub mod store;
 pub mod types;
 pub mod policy;
 pub mod databases;

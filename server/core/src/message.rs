@@ -505,7 +505,7 @@ mod tests {
     use crate::causal::delta::{Change, Effect, FOOTPRINT_PER_BYTE_MAX};
     use crate::causal::frontier::Frontier;
     use crate::repair::{CanonicalRow, Leaves, RepairRefusal, RowKey};
-    use crate::storage::Space;
+    use crate::store::storage::Space;
     use proptest::collection::{btree_map, btree_set, vec};
     use proptest::prelude::*;
 

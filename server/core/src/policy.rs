@@ -10,7 +10,7 @@ use crate::base::expiry::Ttl;
 use crate::base::name::{Bucket, ContentType, Key};
 use crate::base::path::{Field, Path};
 use crate::causal::cell::Type;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::types::counter::CounterOp;
 use crate::types::flag::FlagOp;
 use crate::types::map::FieldWrite;

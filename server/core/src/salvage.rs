@@ -11,8 +11,8 @@ use crate::base::id::{Dot, OriginId, Seq, ShardId};
 use crate::base::placement_name::PlacementName;
 use crate::causal::delta::Delta;
 use crate::causal::version_vector::VersionVector;
-use crate::rows;
-use crate::storage::{Read, Space, StorageError};
+use crate::store::rows;
+use crate::store::storage::{Read, Space, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -265,9 +265,9 @@ mod tests {
     use crate::base::name::{Bucket, Key};
     use crate::base::path::Path;
     use crate::causal::delta::{Change, Effect};
-    use crate::merkle::{CountProgress, Seed};
-    use crate::rows::Tally;
-    use crate::storage::{Batch, MemStorage, Storage, Visit};
+    use crate::store::merkle::{CountProgress, Seed};
+    use crate::store::rows::Tally;
+    use crate::store::storage::{Batch, MemStorage, Storage, Visit};
     use alloc::vec;
     use proptest::prelude::*;
 
@@ -291,7 +291,12 @@ mod tests {
     }
 
     impl Read for BadBlocks {
-        fn look(&self, space: Space, key: &[u8], look: crate::storage::Look<'_>) -> Result<(), StorageError> {
+        fn look(
+            &self,
+            space: Space,
+            key: &[u8],
+            look: crate::store::storage::Look<'_>,
+        ) -> Result<(), StorageError> {
             if self.is_bad(key) { Err(broken()) } else { self.disk.look(space, key, look) }
         }
 

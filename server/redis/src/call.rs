@@ -15,7 +15,7 @@ use meridian_core::causal::cell::Type;
 use meridian_core::feed::FeedSource;
 use meridian_core::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
-use meridian_core::rows::KeyRef;
+use meridian_core::store::rows::KeyRef;
 use meridian_core::types::elements::Removal;
 use meridian_core::types::list::ListChange;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 
 use crate::reply::Reply;
 use meridian_core::base::name::NameError;
-use meridian_core::storage::StorageError;
+use meridian_core::store::storage::StorageError;
 use meridian_core::types::Refusal;
 use std::borrow::Cow;
 

@@ -9,7 +9,7 @@ use meridian_core::node::Room;
 use meridian_core::rehearsal;
 use meridian_core::replica::write::{WriteRequest, Written};
 use meridian_core::room::Workers;
-use meridian_core::rows::KeyRef;
+use meridian_core::store::rows::KeyRef;
 use meridian_core::types::{Failure, Refusal};
 
 /// A snapshot in place of a transaction.

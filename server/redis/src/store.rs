@@ -7,8 +7,8 @@ use meridian_core::feed::FeedSource;
 use meridian_core::node::{Room, Transaction};
 use meridian_core::replica::write::{WriteRequest, Written};
 use meridian_core::room::Workers;
-use meridian_core::rows::KeyRef;
-use meridian_core::storage::StorageError;
+use meridian_core::store::rows::KeyRef;
+use meridian_core::store::storage::StorageError;
 use meridian_core::types::Refusal;
 
 /// A function that reads a replica.

@@ -8,7 +8,7 @@
 
 use super::data_dir::DataDir;
 use super::rocks::{Rocks, SpaceUsage};
-use meridian_core::storage::{Space, StorageError};
+use meridian_core::store::storage::{Space, StorageError};
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use std::thread::{self, JoinHandle};

@@ -26,7 +26,9 @@ pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
 
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::storage::{Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit};
+use meridian_core::store::storage::{
+    Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit,
+};
 use options::{Db, STRICT, database_options, families, family, has_file, merge_small_files, open_error};
 use rocksdb::properties;
 use rocksdb::{

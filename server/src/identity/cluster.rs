@@ -3,7 +3,7 @@
 use super::error::IdentityError;
 use super::files::{CLUSTER_FILE, read};
 use meridian_core::base::id::NodeId;
-use meridian_core::merkle::Seed;
+use meridian_core::store::merkle::Seed;
 use ring::hmac;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};

@@ -6,8 +6,8 @@
 
 use meridian_core::awaited::Awaited;
 use meridian_core::base::path::PathKind;
-use meridian_core::rows;
-use meridian_core::storage::{Batch, Space};
+use meridian_core::store::rows;
+use meridian_core::store::storage::{Batch, Space};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -9,7 +9,7 @@
 use crate::node::handle::{InputPermits, QueueItem};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Node, Now};
-use meridian_core::storage::{Disk, StorageError};
+use meridian_core::store::storage::{Disk, StorageError};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

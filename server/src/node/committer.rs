@@ -305,7 +305,7 @@ mod tests {
     use super::*;
     use meridian_core::base::id::OriginId;
     use meridian_core::node::{Config, Node};
-    use meridian_core::storage::{Batch, Space};
+    use meridian_core::store::storage::{Batch, Space};
     use std::sync::mpsc::channel;
 
     /// Returns the state of an empty node, under a version.

@@ -39,7 +39,7 @@ use meridian_core::base::path::Path;
 use meridian_core::message::Message;
 use meridian_core::node::{Condition, Config, Input, Node, Now, Operation, Output, Request, Room, Wait};
 use meridian_core::replica::write::Write;
-use meridian_core::storage::StorageError;
+use meridian_core::store::storage::StorageError;
 use meridian_core::strong::StrongAnswer;
 use meridian_redis::job::Run;
 use std::collections::HashMap;

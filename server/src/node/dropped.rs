@@ -5,7 +5,7 @@ use anyhow::Context as _;
 use meridian_api::listing::KeyEntry;
 use meridian_api::value::Embedded;
 use meridian_core::base::name::Key;
-use meridian_core::storage::Read;
+use meridian_core::store::storage::Read;
 use meridian_core::strong::{StrongCopy, StrongEntry, StrongValue};
 use serde::Serialize;
 use std::io::{self, Write};
@@ -33,7 +33,7 @@ pub(super) fn export(disk: &dyn Read, data_dir: &DataDir) -> anyhow::Result<()> 
     let copy = match StrongCopy::open(disk) {
         Ok(Some(copy)) => copy,
         Ok(None) => return Ok(()),
-        Err(error @ meridian_core::storage::StorageError::Corrupt { .. }) => {
+        Err(error @ meridian_core::store::storage::StorageError::Corrupt { .. }) => {
             tracing::error!(%error, "cannot save the strong keys that this node gives up");
             return Ok(());
         }

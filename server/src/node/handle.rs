@@ -22,7 +22,7 @@ use meridian_core::coordinator::{ClusterCommand, ClusterError};
 use meridian_core::inspect::{Finding, Inspection};
 use meridian_core::node::{AtomicBatch, Input, Level, Operation, Reply, Request, Room, Wait, Waited};
 use meridian_core::replica::read::{ReadRequest, ReadResult};
-use meridian_core::storage::StorageError;
+use meridian_core::store::storage::StorageError;
 use meridian_core::strong::{StrongAnswer, StrongCall};
 use meridian_core::types::{Failure, Refusal};
 use meridian_redis::job::Run;
@@ -411,7 +411,7 @@ mod tests {
     use crate::node::published::ReplicaTable;
     use meridian_core::base::id::OriginId;
     use meridian_core::node::{Config, Node};
-    use meridian_core::storage::{Batch, Space, Storage as _};
+    use meridian_core::store::storage::{Batch, Space, Storage as _};
     use std::time::Duration;
     use tokio::time::timeout;
 

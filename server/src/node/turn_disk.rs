@@ -4,7 +4,7 @@
 use crate::disk::rocks;
 use crate::disk::rocks::announced::AnnouncedRows;
 use crate::node::writer::StagedBatches;
-use meridian_core::storage::{Disk, DiskSnapshot, FetchRows, Look, Read, Space, StorageError, Visit};
+use meridian_core::store::storage::{Disk, DiskSnapshot, FetchRows, Look, Read, Space, StorageError, Visit};
 use meridian_redis::lua;
 use metrics::Counter;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -8,7 +8,7 @@ use crate::disk::rocks::Rocks;
 use crate::disk::rocks::announced::{AnnouncedBatch, AnnouncedRows};
 use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
 use crate::node::stalls::Stalls;
-use meridian_core::storage::{Batch, Space, StorageError};
+use meridian_core::store::storage::{Batch, Space, StorageError};
 use std::collections::VecDeque;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -130,7 +130,7 @@ mod tests {
     use super::*;
     use meridian_core::base::id::OriginId;
     use meridian_core::node::{Config, Node};
-    use meridian_core::storage::{MemStorage, Read, Storage as _};
+    use meridian_core::store::storage::{MemStorage, Read, Storage as _};
     use std::ops::ControlFlow;
     use std::path::Path;
 

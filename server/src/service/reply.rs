@@ -13,7 +13,7 @@ use meridian_core::listing::{Entry, ListedKey, ListedValue, Position};
 use meridian_core::node::Level;
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::Written;
-use meridian_core::storage::prefix_end;
+use meridian_core::store::storage::prefix_end;
 use meridian_core::strong::{EntryChange, Revision};
 use meridian_core::types::Value;
 use meridian_core::value::group_record::GroupRecord;

@@ -14,7 +14,7 @@ use meridian_api::error::Code;
 use meridian_core::awaited::Awaited;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::rows::KeyRef;
+use meridian_core::store::rows::KeyRef;
 use metrics::Gauge;
 use std::any::Any;
 use std::time::Duration;

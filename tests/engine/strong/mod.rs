@@ -9,7 +9,7 @@ use meridian_core::base::name::{Bucket, ContentType, Key, ShardCount};
 use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig};
 use meridian_core::listing::Query;
 use meridian_core::node::{Config, Input, Node, Now, Output, Room};
-use meridian_core::storage::{MemStorage, Space, Storage as _, StorageError};
+use meridian_core::store::storage::{MemStorage, Space, Storage as _, StorageError};
 use meridian_core::strong::{
     KeyAction, KeyOperation, KeyOutcome, LeaseId, Precondition, StrongAnswer, StrongCall, StrongCopy,
     StrongError, StrongLimits, StrongReply, StrongRequest, StrongValue,

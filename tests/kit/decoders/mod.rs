@@ -11,7 +11,7 @@
 //! libFuzzer. The server has its own list (`server/src/decoders.rs`), which is run in the same
 //! ways.
 
-use meridian_core::merkle::LEAVES;
+use meridian_core::store::merkle::LEAVES;
 use std::fs;
 use std::path::Path;
 

@@ -7,9 +7,9 @@ use super::samples::{self, ORIGINS};
 use meridian_core::base::codec::{Encode, put_bytes, put_varint};
 use meridian_core::causal::cell::{Cell, Payload};
 use meridian_core::causal::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
-use meridian_core::rows::Origins;
-use meridian_core::rows::reencode::{reencode, reencode_canonical, sealed};
-use meridian_core::storage::{Batch, MemStorage, Space, Storage as _};
+use meridian_core::store::rows::Origins;
+use meridian_core::store::rows::reencode::{reencode, reencode_canonical, sealed};
+use meridian_core::store::storage::{Batch, MemStorage, Space, Storage as _};
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

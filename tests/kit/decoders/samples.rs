@@ -27,13 +27,13 @@ use meridian_core::coordinator::{
 };
 use meridian_core::delta_log::Rest;
 use meridian_core::inspect;
-use meridian_core::merkle::FANOUT;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::rights_request::{RightsNeed, RightsRequest};
-use meridian_core::storage::Space;
+use meridian_core::store::merkle::FANOUT;
+use meridian_core::store::storage::Space;
 use meridian_core::types::bounded;
 use std::sync::Arc;
 

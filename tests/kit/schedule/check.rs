@@ -10,10 +10,10 @@ use meridian_core::base::name::Key;
 use meridian_core::base::path::ROOT;
 use meridian_core::causal::cell::{Head, Sibling};
 use meridian_core::causal::delta::{Delta, Effect};
-use meridian_core::merkle::Tree;
 use meridian_core::node::Turn;
 use meridian_core::replica::ReplicaStatus;
-use meridian_core::storage::Space;
+use meridian_core::store::merkle::Tree;
+use meridian_core::store::storage::Space;
 use std::collections::BTreeMap;
 
 impl<D: Disk> Schedule<D> {

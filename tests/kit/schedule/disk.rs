@@ -1,6 +1,6 @@
 //! The disks that schedules run on.
 
-use meridian_core::storage::{self, MemStorage, Space, Storage};
+use meridian_core::store::storage::{self, MemStorage, Space, Storage};
 
 /// A disk with faults. The same seed must give the same trace on every implementation.
 pub trait Disk: Storage + storage::Disk + Sized {

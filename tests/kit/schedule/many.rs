@@ -3,7 +3,7 @@
 use super::{Disk, FailedSchedule, ScheduleFigures, run_on};
 use crate::faults::Fault;
 use crate::seeds;
-use meridian_core::storage::MemStorage;
+use meridian_core::store::storage::MemStorage;
 use std::ops::{ControlFlow, Range};
 
 /// Runs the schedules of many seeds on disks in memory, and calls `each` after each of them. The

@@ -11,7 +11,7 @@ use meridian_core::base::id::{Dot, NodeId, OriginId, ShardId};
 use meridian_core::coordinator::{Copies, Placement};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Members, Node, Now, Output, Reply, Turn};
-use meridian_core::storage::{MemStorage, Space};
+use meridian_core::store::storage::{MemStorage, Space};
 use rand::RngExt;
 use std::hash::Hasher;
 

@@ -14,7 +14,7 @@ use meridian_core::message::Message;
 use meridian_core::node::{Input, Operation, Reply, Request};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::replica::{Replica, ReplicaStatus};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use meridian_core::types::Refusal;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};

@@ -6,10 +6,10 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::feed::FeedSource;
 use meridian_core::plain_key::{PlainKey, PlainType};
-use meridian_core::range_tombstones::LiveRows;
 use meridian_core::replica::read::{ReadRequest, read};
-use meridian_core::rows::{self, KeyRef};
-use meridian_core::storage::StorageError;
+use meridian_core::store::range_tombstones::LiveRows;
+use meridian_core::store::rows::{self, KeyRef};
+use meridian_core::store::storage::StorageError;
 use meridian_core::types::{Failure, View};
 use std::ops::ControlFlow;
 

@@ -14,7 +14,7 @@ use meridian_core::base::shard_table::ShardTable;
 use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::Output;
 use meridian_core::replica::{Replica, ReplicaStatus};
-use meridian_core::storage::{MemStorage, Read, Space};
+use meridian_core::store::storage::{MemStorage, Read, Space};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::collections::BTreeSet;

@@ -15,7 +15,7 @@ use meridian_core::base::id::{OriginId, RequestId, ShardId};
 use meridian_core::causal::context::Context;
 use meridian_core::node::{Config, Input, Output, Reply};
 use meridian_core::replica::{Replica, ReplicaStatus};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use std::collections::BTreeSet;
 use std::hash::Hasher;
 
@@ -382,7 +382,7 @@ impl Simulation {
             for at in self.holders(shard) {
                 let machine = &self.machines[at];
                 let mut rows = Vec::new();
-                let mut tree = meridian_core::merkle::Tree::default();
+                let mut tree = meridian_core::store::merkle::Tree::default();
                 let seed = self.plan.config.seed;
                 let replica = machine.replica(shard);
                 let scanned = replica.scan_content(

@@ -10,7 +10,7 @@
 use super::machine::Machine;
 use super::{Event, FaultEnd, Simulation};
 use meridian_core::node::Room;
-use meridian_core::storage::Batch;
+use meridian_core::store::storage::Batch;
 use rand::RngExt;
 
 /// Maximum number of free bytes when a disk becomes full, and after a start.

@@ -7,7 +7,7 @@ use super::{Event, Simulation};
 use meridian_core::base::id::OriginId;
 use meridian_core::base::version::FORMAT;
 use meridian_core::node::Input;
-use meridian_core::storage::MemStorage;
+use meridian_core::store::storage::MemStorage;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 

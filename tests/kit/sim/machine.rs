@@ -11,7 +11,7 @@ use meridian_core::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use meridian_core::base::shard_table::{ShardRanges, ShardTable};
 use meridian_core::node::{Config, Input, Node, Now, OpenError, Output, Room, Turn};
 use meridian_core::replica::Replica;
-use meridian_core::storage::{MemStorage, Storage};
+use meridian_core::store::storage::{MemStorage, Storage};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Maximum number of inputs of a turn, as in the server.

@@ -8,7 +8,7 @@ use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::listing::{self, Entry, Replicas};
 use meridian_core::node::Input;
 use meridian_core::replica::Replica;
-use meridian_core::storage::StorageError;
+use meridian_core::store::storage::StorageError;
 use meridian_core::types::Failure;
 use std::hash::Hash;
 use std::ops::ControlFlow;

@@ -15,7 +15,7 @@ use meridian_core::base::id::{OriginId, ShardId};
 use meridian_core::base::logged_path::loggable_path;
 use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Site};
 use meridian_core::node::{Input, Node, OpenError};
-use meridian_core::storage::{Batch, MemStorage, Space};
+use meridian_core::store::storage::{Batch, MemStorage, Space};
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -13,7 +13,7 @@ use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{Dot, OriginId, RequestId, ShardId};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Output, Reply, Turn};
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};

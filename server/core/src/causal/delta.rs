@@ -76,7 +76,7 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Kills the members and fields of the key that lie in the delta's past, and ends the slots of
-    /// these fields. See [`crate::wipes`].
+    /// these fields. See [`crate::store::wipes`].
     Wipe {
         /// The first generation that stays.
         below: Generation,
@@ -356,7 +356,7 @@ impl Delta {
         self.changes.iter().flat_map(|change| &change.effects).all(|(_, effect)| !effect.adds())
     }
 
-    /// True if the delta has a [wipe](crate::wipes).
+    /// True if the delta has a [wipe](crate::store::wipes).
     pub(crate) fn wipes(&self) -> bool {
         let begins_with_wipe = |change: &Change| matches!(change.effects[..], [(_, Effect::Wipe { .. }), ..]);
         self.flush.is_some() || self.changes.iter().any(begins_with_wipe)

@@ -20,8 +20,8 @@ use crate::base::path::{Path, PathKind, ROOT};
 use crate::causal::cell::{Blob, Cell, Head, Register, Sibling, Slot, SlotId};
 use crate::causal::version_vector::VersionVector;
 use crate::replica::read::MEMBERS_READ_MAX;
-use crate::rows::{self, FieldRow};
-use crate::storage::StorageError;
+use crate::store::rows::{self, FieldRow};
+use crate::store::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::shown::ShownKey;
 use crate::types::{View, map, register, sorted};
@@ -464,10 +464,10 @@ mod tests {
     use crate::base::name::{Bucket, ContentType, Key};
     use crate::base::path::Field;
     use crate::causal::cell::{Register, RunningTotal};
-    use crate::merkle::{CountProgress, Seed};
-    use crate::range_tombstones::{LiveRows, RangeTombstones};
-    use crate::rows::{CellWriter, KeyRef, Origins, Tally};
-    use crate::storage::{Batch, MemStorage, Read, Space, Storage, Visit};
+    use crate::store::merkle::{CountProgress, Seed};
+    use crate::store::range_tombstones::{LiveRows, RangeTombstones};
+    use crate::store::rows::{CellWriter, KeyRef, Origins, Tally};
+    use crate::store::storage::{Batch, MemStorage, Read, Space, Storage, Visit};
     use alloc::format;
 
     pub(super) const A: OriginId = OriginId(0xa);
@@ -808,7 +808,12 @@ mod tests {
     struct NotPurged<'a>(&'a MemStorage);
 
     impl Read for NotPurged<'_> {
-        fn look(&self, space: Space, key: &[u8], look: crate::storage::Look<'_>) -> Result<(), StorageError> {
+        fn look(
+            &self,
+            space: Space,
+            key: &[u8],
+            look: crate::store::storage::Look<'_>,
+        ) -> Result<(), StorageError> {
             self.0.look(space, key, look)
         }
 

@@ -20,8 +20,8 @@ use crate::base::id::{NodeId, OriginId};
 use crate::base::version::FORMAT;
 use crate::coordinator::{ClusterMember, Coordinator, Role, Site, VoterId, VoterState};
 use crate::node::{Config, OpenError};
-use crate::rows::{self, ScanLimit};
-use crate::storage::{Batch, Overlay, Read, Space, StorageError};
+use crate::store::rows::{self, ScanLimit};
+use crate::store::storage::{Batch, Overlay, Read, Space, StorageError};
 use alloc::vec::Vec;
 
 pub use salvaged::AnyFormat;

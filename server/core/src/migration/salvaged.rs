@@ -3,8 +3,8 @@
 use super::values;
 use crate::base::codec::Encode as _;
 use crate::causal::delta::Delta;
-use crate::rows;
-use crate::storage::{Look, Read, Space, StorageError, Visit};
+use crate::store::rows;
+use crate::store::storage::{Look, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;
 
 /// A view of a damaged database that shows deltas and log ranges of format 4 as today's. Each row

@@ -15,8 +15,8 @@ use crate::base::path::Path;
 use crate::causal::cell::{Head, SLOT_SEEN_BYTES_MIN, SlotSeen, Type};
 use crate::causal::context::Context;
 use crate::causal::delta::Delta;
-use crate::rows;
-use crate::storage::{Space, StorageError};
+use crate::store::rows;
+use crate::store::storage::{Space, StorageError};
 use alloc::vec::Vec;
 
 /// Kinds of rows in `Meta`.
@@ -208,8 +208,8 @@ mod tests {
     use crate::base::id::{OriginId, ShardId};
     use crate::causal::context::Seen;
     use crate::causal::version_vector::VersionVector;
-    use crate::rows::StoredStatus;
-    use crate::storage::{Batch, MemStorage, Storage as _};
+    use crate::store::rows::StoredStatus;
+    use crate::store::storage::{Batch, MemStorage, Storage as _};
     use proptest::prelude::*;
 
     /// The version vector with the fifth delta of the origin 7.

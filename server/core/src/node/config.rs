@@ -4,8 +4,8 @@ use super::replication::freshness::POLL_MS;
 use crate::base::name::ShardCount;
 use crate::base::planted::Planted;
 use crate::coordinator::{CoordinatorConfig, Role};
-use crate::merkle::Seed;
 use crate::parking::PARKED_BYTES_MAX;
+use crate::store::merkle::Seed;
 use crate::strong::StrongLimits;
 
 /// The configuration of a node.

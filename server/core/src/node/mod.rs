@@ -37,8 +37,8 @@ use crate::coordinator::Coordinator;
 use crate::message::Message;
 use crate::replica::{Draft, Replica};
 use crate::room::BusyWorkers;
-use crate::rows::{self, KeyRef, Origins};
-use crate::storage::{Batch, Disk, Overlay, Read, StorageError};
+use crate::store::rows::{self, KeyRef, Origins};
+use crate::store::storage::{Batch, Disk, Overlay, Read, StorageError};
 use crate::strong::Strong;
 use crate::types::{Failure, View};
 

@@ -8,7 +8,7 @@ use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::message::Message;
 use crate::publication::Publication;
 use crate::room::Room;
-use crate::storage::{Batch, StorageError};
+use crate::store::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::collections::BTreeSet;
 use alloc::string::String;

@@ -15,7 +15,7 @@ use crate::node::Output;
 use crate::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
 use crate::room::{Backlog, Room};
-use crate::storage::Batch;
+use crate::store::storage::Batch;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;

@@ -29,8 +29,8 @@ mod wire;
 use crate::base::id::ShardId;
 use crate::base::name::ShardCount;
 use crate::causal::version_vector::VersionVector;
-use crate::rows::{self, RowContent};
-use crate::storage::Space;
+use crate::store::rows::{self, RowContent};
+use crate::store::storage::Space;
 
 pub(crate) use receiver::{Received, Receiver, ReplicaSnapshot};
 pub(crate) use source::{ReadOptions, Source};

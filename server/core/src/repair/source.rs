@@ -4,10 +4,10 @@ use super::wire::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResp
 use crate::base::id::ShardId;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{AnchorRecord, VersionVector};
-use crate::merkle::{LEAVES, NodeIndex, Seed, Tree, short};
 use crate::replica::Replica;
-use crate::rows::{self, Origins};
-use crate::storage::{Snapshot, Space, StorageError};
+use crate::store::merkle::{LEAVES, NodeIndex, Seed, Tree, short};
+use crate::store::rows::{self, Origins};
+use crate::store::storage::{Snapshot, Space, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -3,8 +3,8 @@
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{AnchorRecord, VersionVector};
-use crate::merkle::{FANOUT, LEVELS, NodeIndex};
-use crate::storage::Space;
+use crate::store::merkle::{FANOUT, LEVELS, NodeIndex};
+use crate::store::storage::Space;
 use alloc::vec::Vec;
 use core::mem::{size_of, size_of_val};
 

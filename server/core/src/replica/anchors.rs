@@ -6,8 +6,8 @@ use crate::base::idempotency::ReceiptChange;
 use crate::causal::context::Context;
 use crate::causal::delta::Delta;
 use crate::causal::version_vector::{Anchor, AnchorRecord, Anchors, VersionVector};
-use crate::rows;
-use crate::storage::Batch;
+use crate::store::rows;
+use crate::store::storage::Batch;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

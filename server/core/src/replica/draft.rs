@@ -1,7 +1,7 @@
 //! The changes that a turn has made so far.
 
-use crate::rows::Origins;
-use crate::storage::{Batch, Overlay, Read, StorageError};
+use crate::store::rows::Origins;
+use crate::store::storage::{Batch, Overlay, Read, StorageError};
 
 /// The changes of a turn: the disk before the turn, and the batch on top of it.
 pub struct Draft<'a> {

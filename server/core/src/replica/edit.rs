@@ -1,15 +1,15 @@
 //! The rows of a replica while a step changes them, with what follows from each change: the
-//! [counts](crate::counts), the placeholders of heads, and settling what [wipes](crate::wipes)
-//! hide.
+//! [counts](crate::store::counts), the placeholders of heads, and settling what
+//! [wipes](crate::store::wipes) hide.
 
 use super::Draft;
 use crate::base::expiry::Generation;
 use crate::base::id::ShardId;
 use crate::causal::cell::{Cell, Sibling};
-use crate::counts::{Counted, Coverage, KeyCounts, Weight};
-use crate::rows::{self, CellWriter, CountedRow, HeadRow, KeyRef, Reweighed, RowContent, Tally};
-use crate::storage::{Overlay, Read, Space, StorageError};
-use crate::wipes::{WipedRows, Wipes};
+use crate::store::counts::{Counted, Coverage, KeyCounts, Weight};
+use crate::store::rows::{self, CellWriter, CountedRow, HeadRow, KeyRef, Reweighed, RowContent, Tally};
+use crate::store::storage::{Overlay, Read, Space, StorageError};
+use crate::store::wipes::{WipedRows, Wipes};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

@@ -1,11 +1,11 @@
 //! The first count of a replica's rows, which formats before 10 have not counted. From then on each
-//! change keeps the [counts](crate::counts) right.
+//! change keeps the [counts](crate::store::counts) right.
 
 use super::edit::Edit;
 use super::{Draft, Replica};
-use crate::counts::{Coverage, Weight};
-use crate::rows::{self, KeyRef, RowContent};
-use crate::storage::{Batch, Read as _, Space, StorageError};
+use crate::store::counts::{Coverage, Weight};
+use crate::store::rows::{self, KeyRef, RowContent};
+use crate::store::storage::{Batch, Read as _, Space, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

@@ -22,8 +22,8 @@ use crate::base::planted::Bug;
 use crate::causal::cell::{Cell, Head, SlotId};
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::VersionVector;
-use crate::rows::{self, KeyRef, RowContent, ScanLimit, StagedRow, StoredStatus};
-use crate::storage::StorageError;
+use crate::store::rows::{self, KeyRef, RowContent, ScanLimit, StagedRow, StoredStatus};
+use crate::store::storage::StorageError;
 use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::vec::Vec;
 

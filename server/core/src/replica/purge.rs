@@ -1,10 +1,10 @@
-//! Purging the rows that a [range tombstone](crate::range_tombstones) hides.
+//! Purging the rows that a [range tombstone](crate::store::range_tombstones) hides.
 
 use super::first_count::portion;
 use super::{Draft, PurgeProgress, Replica};
-use crate::range_tombstones::RangeTombstone;
-use crate::rows::{self, HeadRow, KeyRef};
-use crate::storage::{Read, Space, StorageError};
+use crate::store::range_tombstones::RangeTombstone;
+use crate::store::rows::{self, HeadRow, KeyRef};
+use crate::store::storage::{Read, Space, StorageError};
 
 impl Replica {
     /// Purges rows that the oldest range tombstone hides, or else the oldest wipe, reading at most

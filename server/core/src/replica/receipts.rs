@@ -8,8 +8,8 @@ use crate::base::path::Path;
 use crate::causal::cell::{Cell, Slot, SlotId};
 use crate::causal::delta::Delta;
 use crate::causal::receipt::{Double, Receipt};
-use crate::rows::{self, KeyRef, RowContent};
-use crate::storage::{Space, StorageError};
+use crate::store::rows::{self, KeyRef, RowContent};
+use crate::store::storage::{Space, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 

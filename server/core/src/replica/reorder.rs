@@ -1,4 +1,4 @@
-//! Keeping the [order](crate::order) of collections equal to their rows.
+//! Keeping the [order](crate::store::order) of collections equal to their rows.
 //!
 //! An element is placed anew from all its rows, whatever has changed them: a delta, a repair, a
 //! purge or the first count.
@@ -7,11 +7,11 @@ use super::edit::Edit;
 use crate::base::expiry::Generation;
 use crate::base::path::{Field, Path, PathKind};
 use crate::causal::delta::Spared;
-use crate::counts::{Coverage, Weight};
-use crate::order::{Forest, OrderTree, Placed};
-use crate::order_tree::Pages;
-use crate::rows::{self, KeyRef, Reweighed};
-use crate::storage::{Read, Space, StorageError};
+use crate::store::counts::{Coverage, Weight};
+use crate::store::order::{Forest, OrderTree, Placed};
+use crate::store::order_tree::Pages;
+use crate::store::rows::{self, KeyRef, Reweighed};
+use crate::store::storage::{Read, Space, StorageError};
 use crate::types::{elements, sorted};
 use crate::value::score::{Place, Score};
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -7,9 +7,9 @@
 use super::{PurgeProgress, Replica};
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{Anchors, VersionVector};
-use crate::merkle::NodeIndex;
-use crate::range_tombstones::RangeTombstones;
-use crate::rows::Tally;
+use crate::store::merkle::NodeIndex;
+use crate::store::range_tombstones::RangeTombstones;
+use crate::store::rows::Tally;
 use alloc::vec::Vec;
 use smallvec::SmallVec;
 

@@ -1,4 +1,4 @@
-//! Finding what a [wipe](crate::wipes) leaves.
+//! Finding what a [wipe](crate::store::wipes) leaves.
 //!
 //! The log tells that. A rebuilt replica lacks the log of the rows that it has fetched, and may be
 //! the only one that has a wipe. It reads all rows in the range instead, and takes the totals that
@@ -13,9 +13,9 @@ use crate::causal::cell::{RunningTotal, Slot, SlotId};
 use crate::causal::context::Seen;
 use crate::causal::delta::{Delta, Effect, SlotEnd};
 use crate::causal::version_vector::VersionVector;
-use crate::rows::{self, FormerSlot, KeyRef, Origins, RowContent, WipeRow};
-use crate::storage::{Read, Space, StorageError};
-use crate::wipes::Wipe;
+use crate::store::rows::{self, FormerSlot, KeyRef, Origins, RowContent, WipeRow};
+use crate::store::storage::{Read, Space, StorageError};
+use crate::store::wipes::Wipe;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

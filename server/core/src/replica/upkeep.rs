@@ -7,12 +7,12 @@ use crate::base::id::{Dot, OriginId, ShardId};
 use crate::causal::delta::Delta;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::VersionVector;
-use crate::counts::Coverage;
 use crate::delta_log::{self, Cut};
-use crate::merkle::{CountProgress, Tree};
-use crate::range_tombstones::RangeTombstones;
-use crate::rows::{self, KeptTree, LogRange, Origins, Remove, ScanLimit, StoredStatus};
-use crate::storage::{Batch, Overlay, Space, StorageError};
+use crate::store::counts::Coverage;
+use crate::store::merkle::{CountProgress, Tree};
+use crate::store::range_tombstones::RangeTombstones;
+use crate::store::rows::{self, KeptTree, LogRange, Origins, Remove, ScanLimit, StoredStatus};
+use crate::store::storage::{Batch, Overlay, Space, StorageError};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -92,7 +92,7 @@ fn count(
     rows: Overlay<'_>,
     origins: &Origins,
     shard: ShardId,
-    seed: crate::merkle::Seed,
+    seed: crate::store::merkle::Seed,
     counted: &CountProgress,
     tree: &mut Tree,
     rows_max: usize,

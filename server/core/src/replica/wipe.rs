@@ -1,4 +1,4 @@
-//! Applying a [wipe](crate::wipes), and purging its rows.
+//! Applying a [wipe](crate::store::wipes), and purging its rows.
 
 use super::edit::Edit;
 use super::first_count::portion;
@@ -11,11 +11,11 @@ use crate::base::path::{Field, Path, PathKind};
 use crate::base::planted::Bug;
 use crate::causal::context::Seen;
 use crate::causal::delta::{Delta, SlotEnd, Spared};
-use crate::counts::{Coverage, Weight};
-use crate::rows::{self, KeyRef, RowContent, WipeRow};
-use crate::storage::{Space, StorageError};
+use crate::store::counts::{Coverage, Weight};
+use crate::store::rows::{self, KeyRef, RowContent, WipeRow};
+use crate::store::storage::{Space, StorageError};
+use crate::store::wipes::Wipe;
 use crate::types::counter;
-use crate::wipes::Wipe;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

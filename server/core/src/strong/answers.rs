@@ -13,7 +13,7 @@ use super::rows;
 use super::store::Halt;
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::idempotency::IdempotencyKey;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::vec::Vec;
 use core::ops::{ControlFlow, RangeInclusive};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -7,7 +7,7 @@ use crate::base::name::{Bucket, Key};
 use crate::coordinator::Lineage;
 use crate::listing::{Position, Query};
 use crate::round::Round;
-use crate::storage::{Read, StorageError, prefix_end};
+use crate::store::storage::{Read, StorageError, prefix_end};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

@@ -10,7 +10,7 @@
 
 use super::request::LeaseId;
 use super::rows::{self, Area, LeaseRow};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::ControlFlow;
 

@@ -4,7 +4,7 @@ use super::request::Revision;
 use super::rows::{Area, TOTALS, Totals};
 use crate::base::codec::Encode;
 use crate::round::{Round, RowChange};
-use crate::storage::{Batch, Overlay, StorageError};
+use crate::store::storage::{Batch, Overlay, StorageError};
 use alloc::vec::Vec;
 
 /// A round that is not proposed yet.

@@ -15,7 +15,7 @@ use super::wire::Verdict;
 use crate::base::codec::Encode;
 use crate::room::Room;
 use crate::round::Round;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::vec::Vec;
 
 /// The state of a leader for one term.

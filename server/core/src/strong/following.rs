@@ -15,7 +15,7 @@ use crate::base::planted::Bug;
 use crate::coordinator::{ClusterMap, Coordinator};
 use crate::room::Room;
 use crate::round::Round;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

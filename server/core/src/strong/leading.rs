@@ -15,7 +15,7 @@ use crate::base::id::NodeId;
 use crate::base::planted::Bug;
 use crate::coordinator::Coordinator;
 use crate::room::Room;
-use crate::storage::{Overlay, StorageError};
+use crate::store::storage::{Overlay, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -39,7 +39,7 @@ use crate::base::id::{NodeId, OriginId, RequestId};
 use crate::base::planted::Planted;
 use crate::coordinator::{ClusterError, Coordinator, CopyFacts, Lineage, StoreRecovery};
 use crate::room::Room;
-use crate::storage::{Batch, Disk, Read, StorageError};
+use crate::store::storage::{Batch, Disk, Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

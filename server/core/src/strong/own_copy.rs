@@ -9,8 +9,8 @@ use super::wire::CopyPart;
 use crate::base::codec::Encode;
 use crate::coordinator::Lineage;
 use crate::round::Round;
-use crate::rows::META_STRONG;
-use crate::storage::{Batch, Overlay, Read, Space, StorageError, prefix_end};
+use crate::store::rows::META_STRONG;
+use crate::store::storage::{Batch, Overlay, Read, Space, StorageError, prefix_end};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
@@ -154,7 +154,7 @@ impl OwnCopy {
             &[rows::HISTORY],
             &rows::history_row(header.history_cut + 1),
             &mut |row, sealed| {
-                let bytes = sealed.len().saturating_sub(crate::rows::CHECKSUM_BYTES);
+                let bytes = sealed.len().saturating_sub(crate::store::rows::CHECKSUM_BYTES);
                 header.history_bytes = header.history_bytes.saturating_sub(bytes as u64);
                 header.history_cut =
                     rows::number_of_row(row).ok_or_else(|| area.corrupt(row))?.min(header.revision);

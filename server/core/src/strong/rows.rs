@@ -20,8 +20,8 @@ use crate::base::id::SEQ_MAX;
 use crate::base::idempotency::IdempotencyKey;
 use crate::base::name::{Bucket, Key};
 use crate::coordinator::Lineage;
-use crate::rows::{META_STRONG, META_STRONG_HEADER, open_row, seal};
-use crate::storage::{Batch, Read, Space, StorageError, Visit};
+use crate::store::rows::{META_STRONG, META_STRONG_HEADER, open_row, seal};
+use crate::store::storage::{Batch, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

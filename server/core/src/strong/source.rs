@@ -6,7 +6,7 @@ use super::rows::{self, Header};
 use super::wire::{CopyPart, StrongContent};
 use crate::base::id::NodeId;
 use crate::round::RowChange;
-use crate::storage::{Batch, Disk, Overlay, Snapshot, StorageError};
+use crate::store::storage::{Batch, Disk, Overlay, Snapshot, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -13,7 +13,7 @@ use super::rows::{self, LeaseRow};
 use crate::base::codec::Encode;
 use crate::base::name::{Bucket, Key};
 use crate::base::planted::Bug;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;

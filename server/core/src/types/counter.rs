@@ -16,8 +16,8 @@ use crate::causal::cell::{Cell, Head, RunningTotal, Sibling, Slot, SlotId, SlotS
 use crate::causal::context::Context;
 use crate::causal::delta::Effect;
 use crate::causal::receipt::Double;
-use crate::rows::{self, KeyRef};
-use crate::storage::{Read, StorageError};
+use crate::store::rows::{self, KeyRef};
+use crate::store::storage::{Read, StorageError};
 use crate::value::decimal::Decimal;
 use alloc::vec::Vec;
 

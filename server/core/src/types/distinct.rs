@@ -9,7 +9,7 @@ use crate::base::name::ContentType;
 use crate::base::path::{Field, Path, PathKind};
 use crate::causal::cell::{Blob, Cell, Head, Sibling};
 use crate::causal::delta::{self, Effect};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::value::sketch::{PARTS, Sketch};
 use alloc::vec::Vec;
 

@@ -10,7 +10,7 @@ use crate::base::name::ContentType;
 use crate::base::path::{Path, PathKind};
 use crate::causal::cell::Blob;
 use crate::causal::delta::Effect;
-use crate::storage::{StorageError, prefix_end};
+use crate::store::storage::{StorageError, prefix_end};
 use crate::value::group_record::{GroupFact, GroupList, GroupName, GroupRecord, OWNED, split_name};
 use crate::value::score::Place;
 use crate::value::stream_entry::EntryId;

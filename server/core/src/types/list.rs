@@ -14,7 +14,7 @@ use crate::base::path::{Path, PathKind};
 use crate::base::planted::{Bug, Planted};
 use crate::causal::cell::{Blob, Head, VALUE_BYTES_MAX};
 use crate::causal::delta::{self, Effect};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::value::item_id::{End, ItemId, StepTag};
 use crate::value::score::Place;
 use alloc::vec::Vec;

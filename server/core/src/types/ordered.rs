@@ -2,9 +2,9 @@
 
 use super::View;
 use crate::base::path::PathKind;
-use crate::order::OrderTree;
-use crate::order_tree::Pages;
-use crate::storage::StorageError;
+use crate::store::order::OrderTree;
+use crate::store::order_tree::Pages;
+use crate::store::storage::StorageError;
 use crate::value::score::{Place, Score};
 use alloc::vec::Vec;
 use core::ops::Range;

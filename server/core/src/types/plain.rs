@@ -15,7 +15,7 @@ use super::{Refusal, Stamp, Target, Write, register, removed_heads};
 use crate::base::id::Dot;
 use crate::causal::cell::{Cell, Head, Sibling, SlotUnit, Type};
 use crate::causal::delta::Effect;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::value::decimal::Decimal;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
 //! The reasons why a request fails.
 
 use crate::causal::cell::Type;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::value::json::JsonError;
 use alloc::vec::Vec;
 

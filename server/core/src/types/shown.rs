@@ -3,10 +3,10 @@
 use super::View;
 use crate::base::expiry::Generation;
 use crate::causal::cell::{Cell, Sibling};
-use crate::counts::KeyCounts;
-use crate::range_tombstones::HIDDEN_ROWS_MAX;
-use crate::rows::{self, Narrowed, RowContent};
-use crate::storage::{Look, Read, Space, StorageError, Visit};
+use crate::store::counts::KeyCounts;
+use crate::store::range_tombstones::HIDDEN_ROWS_MAX;
+use crate::store::rows::{self, Narrowed, RowContent};
+use crate::store::storage::{Look, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 use core::ops::ControlFlow;

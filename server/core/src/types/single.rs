@@ -5,7 +5,7 @@ use super::plain::{self, Number};
 use super::{Value, View, register};
 use crate::base::name::ContentType;
 use crate::causal::cell::{Cell, Sibling, Type};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
 

@@ -13,7 +13,7 @@ use crate::base::name::ContentType;
 use crate::base::path::{Path, PathKind};
 use crate::causal::cell::{Blob, Cell, Head, Sibling, VALUE_BYTES_MAX};
 use crate::causal::delta::{self, Effect};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::value::group_record::GroupRecord;
 use crate::value::item_id::End;
 use crate::value::score::Place;

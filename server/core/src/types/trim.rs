@@ -1,5 +1,5 @@
-//! A trim that removes many elements and keeps fewer. It is a [wipe](crate::wipes) that spares the
-//! rest, so it costs what it keeps, and merges like any other trim.
+//! A trim that removes many elements and keeps fewer. It is a [wipe](crate::store::wipes) that
+//! spares the rest, so it costs what it keeps, and merges like any other trim.
 
 use super::elements::{Elements, Removal, TRIMMED_MAX};
 use super::list::{ListChange, ListOp};
@@ -10,7 +10,7 @@ use super::{Failure, Stamp, Target, View, Write, Written};
 use crate::base::expiry::Generation;
 use crate::base::path::{Field, Path, PathKind};
 use crate::causal::delta::{self, Effect, SlotEnd, Spared};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::value::item_id::End;
 use crate::value::stream_entry::EntryId;
 use alloc::vec::Vec;

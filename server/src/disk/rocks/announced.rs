@@ -5,7 +5,7 @@ use super::Rocks;
 use super::reading::{BeforeRead, Reading};
 use super::row_cache::RowName;
 use super::slot_lists;
-use meridian_core::storage::{Batch, Look, Read, Space, StorageError, Visit};
+use meridian_core::store::storage::{Batch, Look, Read, Space, StorageError, Visit};
 use rocksdb::WriteBatch;
 
 /// Maximum bytes that RocksDB adds to a row in a batch, and to the batch itself.

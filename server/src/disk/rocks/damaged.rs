@@ -2,7 +2,7 @@
 
 use super::Inner;
 use super::options::{Db, OpenError, Sizes, families, family_name, io_error, open_error};
-use meridian_core::storage::{Look, Read, Space, StorageError, Visit};
+use meridian_core::store::storage::{Look, Read, Space, StorageError, Visit};
 use rocksdb::{ColumnFamilyDescriptor, DBRecoveryMode, LogLevel, Options, ReadOptions};
 use std::fs;
 use std::io;

@@ -1,7 +1,7 @@
 //! The options with which RocksDB is opened. `docs/storage.md` gives their reasons.
 
 use crate::file_limit::FILES;
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
     ColumnFamilyDescriptor, CompactOptions, DBCompressionType, DBRecoveryMode, DBWithThreadMode,
@@ -271,7 +271,7 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
 #[cfg(test)]
 mod tests {
     use crate::disk::rocks::Rocks;
-    use meridian_core::storage::{Batch, Space};
+    use meridian_core::store::storage::{Batch, Space};
     use rocksdb::{WaitForCompactOptions, properties};
 
     #[test]

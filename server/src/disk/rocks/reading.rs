@@ -5,7 +5,7 @@ use super::row_cache::{ROW_BYTES_MAX, RowName};
 use super::slot_lists::{self, slot_row};
 use super::waiting;
 use super::{Inner, Snapshot, View};
-use meridian_core::storage::{Look, Space, StorageError, Visit, prefix_end, scan_end};
+use meridian_core::store::storage::{Look, Space, StorageError, Visit, prefix_end, scan_end};
 use rocksdb::{DBPinnableSlice, DBRawIteratorWithThreadMode, ReadOptions, SnapshotWithThreadMode};
 use std::ops::ControlFlow;
 

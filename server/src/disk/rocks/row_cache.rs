@@ -9,7 +9,7 @@
 //! - A full stripe evicts the rows that were not read since its hand last passed them (CLOCK, after
 //!   Corbató, *A Paging Experiment with the Multics System*, 1968).
 
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 use std::mem;

@@ -4,8 +4,8 @@
 //! A list has the rest of the key and the value of each row, in the order of the keys.
 
 use meridian_core::base::codec::{Reader, put_bytes};
-use meridian_core::rows::split_slot;
-use meridian_core::storage::Space;
+use meridian_core::store::rows::split_slot;
+use meridian_core::store::storage::Space;
 use std::iter;
 
 /// Appends a row.

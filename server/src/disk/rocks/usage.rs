@@ -4,7 +4,7 @@
 use super::options::{COMPACTION_BYTES_MAX, Db, family, family_name};
 use meridian_core::base::id::ShardId;
 use meridian_core::base::placement_name::{PLACEMENT_SHARDS, PlacementName};
-use meridian_core::storage::{Batch, Space};
+use meridian_core::store::storage::{Batch, Space};
 use rocksdb::{Error, Range, properties};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;

@@ -11,7 +11,7 @@ use crate::service::local;
 use crate::service::request::{CallOptions, ListCall, StaleCall};
 use crate::service::state::Service;
 use meridian_core::node::Input;
-use meridian_core::storage::StorageError;
+use meridian_core::store::storage::StorageError;
 use meridian_core::strong::{
     KeyAction, KeyOperation, KeyOutcome, StrongAnswer, StrongCopy, StrongError, StrongReply, StrongRequest,
 };

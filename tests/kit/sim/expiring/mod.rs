@@ -29,7 +29,7 @@ use meridian_core::causal::cell::Type;
 use meridian_core::causal::context::Context;
 use meridian_core::node::{Input, Operation, Output, Reply, Request};
 use meridian_core::replica::read::ReadRequest;
-use meridian_core::storage::Space;
+use meridian_core::store::storage::Space;
 use rand::RngExt;
 use std::collections::BTreeMap;
 

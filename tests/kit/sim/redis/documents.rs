@@ -7,7 +7,7 @@ use meridian_core::base::expiry::{Lifetime, Ttl};
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::replica::write::{Write, WriteRequest};
-use meridian_core::rows::KeyRef;
+use meridian_core::store::rows::KeyRef;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::Json;

@@ -7,7 +7,7 @@ use crate::sim::Simulation;
 use meridian_core::base::id::RequestId;
 use meridian_core::coordinator::Lineage;
 use meridian_core::node::{Input, Output, Turn};
-use meridian_core::storage::{Read, Space, StorageError};
+use meridian_core::store::storage::{Read, Space, StorageError};
 use meridian_core::strong::{EntryChanges, Revision, StrongAnswer, StrongCopy};
 use rand::RngExt;
 use rand::seq::IndexedRandom;

@@ -8,7 +8,7 @@ mod residency;
 
 use super::*;
 use crate::base::name::ShardCount;
-use crate::storage::{MemStorage, Storage as _};
+use crate::store::storage::{MemStorage, Storage as _};
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;

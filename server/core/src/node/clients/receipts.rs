@@ -21,8 +21,8 @@ use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::node::shard::{Shard, Shards};
 use crate::node::{Node, Now, Step};
-use crate::rows;
-use crate::storage::{Batch, Overlay, StorageError};
+use crate::store::rows;
+use crate::store::storage::{Batch, Overlay, StorageError};
 use crate::types::Refusal;
 use alloc::vec::Vec;
 

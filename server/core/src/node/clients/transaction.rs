@@ -17,8 +17,8 @@ use crate::node::seam::Now;
 use crate::node::{Node, Room, Step};
 use crate::replica::write::{WriteRequest, Written};
 use crate::room::Workers;
-use crate::rows::KeyRef;
-use crate::storage::{Disk, Overlay, StorageError};
+use crate::store::rows::KeyRef;
+use crate::store::storage::{Disk, Overlay, StorageError};
 use crate::types::{Failure, Refusal};
 use alloc::vec::Vec;
 

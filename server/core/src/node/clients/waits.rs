@@ -22,7 +22,7 @@ use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::node::replication::relay;
 use crate::node::{Node, Now, Output, Step};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;

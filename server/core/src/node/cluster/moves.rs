@@ -19,7 +19,7 @@ use crate::causal::version_vector::VersionVector;
 use crate::message::Message;
 use crate::node::{Node, Now, Room};
 use crate::replica::Draft;
-use crate::storage::{Disk, StorageError};
+use crate::store::storage::{Disk, StorageError};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

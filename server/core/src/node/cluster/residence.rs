@@ -10,8 +10,8 @@ use crate::coordinator::Coordinator;
 use crate::node::shard::{JobQueue, Shard, Shards};
 use crate::node::{Config, OpenError, Turn, stored};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
-use crate::rows;
-use crate::storage::{Batch, Read};
+use crate::store::rows;
+use crate::store::storage::{Batch, Read};
 use alloc::string::String;
 
 /// The facts that are needed to open shards.

@@ -4,7 +4,7 @@ use crate::base::id::RequestId;
 use crate::coordinator::Coordinator;
 use crate::message::Message;
 use crate::node::{Node, Output, Step};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::strong::{Strong, StrongAnswer, StrongCall, StrongError, StrongState, StrongStep};
 use alloc::boxed::Box;
 

@@ -15,8 +15,8 @@ use crate::base::name::ShardCount;
 use crate::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
 use crate::coordinator::ClusterMap;
 use crate::node::{Config, OpenError, Role};
-use crate::rows;
-use crate::storage::{Batch, Read};
+use crate::store::rows;
+use crate::store::storage::{Batch, Read};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::mem;
 

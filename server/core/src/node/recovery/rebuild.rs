@@ -21,8 +21,8 @@ use crate::base::id::{Dot, NodeId, OriginId, ShardId};
 use crate::causal::version_vector::VersionVector;
 use crate::node::{Node, Now, Output, Step};
 use crate::replica::{Draft, ReplicaStatus, RetainedDelta};
-use crate::rows::{self, Remove, ScanLimit};
-use crate::storage::{Disk, Overlay, StorageError};
+use crate::store::rows::{self, Remove, ScanLimit};
+use crate::store::storage::{Disk, Overlay, StorageError};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 

@@ -20,8 +20,8 @@ use crate::node::shard::{Job, PeerState};
 use crate::node::{Node, Now, Output, Step};
 use crate::repair::{Received, Receiver, RepairRequest, RepairResponse, ReplicaSnapshot, check_row};
 use crate::replica::{Draft, ReplicaStatus};
-use crate::rows::{self, ScanLimit};
-use crate::storage::{Overlay, Snapshot, StorageError};
+use crate::store::rows::{self, ScanLimit};
+use crate::store::storage::{Overlay, Snapshot, StorageError};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
@@ -451,7 +451,7 @@ mod tests {
     use super::*;
     use crate::base::id::OriginId;
     use crate::node::Config;
-    use crate::storage::MemStorage;
+    use crate::store::storage::MemStorage;
 
     #[test]
     fn a_replica_is_fetched_from_the_nearest_peer() {

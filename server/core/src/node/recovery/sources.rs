@@ -17,8 +17,8 @@ use crate::node::replication::window::{Arrival, Window};
 use crate::node::shard::{Job, JobQueue, Shard, Shards};
 use crate::node::{Config, Node, Output, Step};
 use crate::repair::{ReadOptions, RepairRefusal, RepairRequest, RepairResponse, Source};
-use crate::rows::Origins;
-use crate::storage::{Snapshot, StorageError};
+use crate::store::rows::Origins;
+use crate::store::storage::{Snapshot, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

@@ -21,13 +21,13 @@ use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::planted::Bug;
 use crate::causal::version_vector::VersionVector;
 use crate::coordinator::Coordinator;
-use crate::merkle::{self, Tree};
 use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
 use crate::node::cluster::cluster_time::disagreement_ms;
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{PeerState, Shard, Shards};
 use crate::node::{Node, Now, Output, Step};
-use crate::storage::StorageError;
+use crate::store::merkle::{self, Tree};
+use crate::store::storage::StorageError;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 

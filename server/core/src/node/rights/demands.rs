@@ -8,7 +8,7 @@ use crate::base::id::NodeId;
 use crate::base::name::{Bucket, Key};
 use crate::node::cluster::membership::Membership;
 use crate::rights_request::{RightsNeed, RightsRequest};
-use crate::rows::KeyRef;
+use crate::store::rows::KeyRef;
 use crate::types::bounded::{Owners, Rights};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -9,7 +9,7 @@ use crate::base::id::ShardId;
 use crate::delta_log::Cut;
 use crate::node::{Node, Step};
 use crate::replica::Draft;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 
 impl Node {
     /// Begins an erasure if one is due. The first is due at the start.

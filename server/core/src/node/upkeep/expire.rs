@@ -34,7 +34,7 @@ use crate::rehearsal;
 use crate::replica::Draft;
 use crate::replica::expire::{self, PurgeList};
 use crate::replica::write::{Author, Write, WriteRequest};
-use crate::storage::{Overlay, StorageError};
+use crate::store::storage::{Overlay, StorageError};
 use crate::types::Failure;
 
 /// Time for which leftovers are collected before a purge, in milliseconds.

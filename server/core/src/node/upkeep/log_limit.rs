@@ -12,7 +12,7 @@ use crate::node::shard::{Shard, Shards};
 use crate::node::{Config, Node, Step};
 use crate::replica::Draft;
 use crate::room::Room;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use alloc::vec::Vec;
 
 /// Maximum size of the logs that a nearly full disk keeps although all holders have the deltas, in

@@ -21,10 +21,10 @@ use super::{Members, Node, Now, Output, Step};
 use crate::base::id::{NodeId, ShardId};
 use crate::base::version::Version;
 use crate::causal::version_vector::{ORIGINS_MAX, VersionVector};
-use crate::merkle;
 use crate::replica::{Draft, ReplicaStatus};
-use crate::rows::{self, Remove, ScanLimit};
-use crate::storage::{Disk, Overlay, Space, StorageError};
+use crate::store::merkle;
+use crate::store::rows::{self, Remove, ScanLimit};
+use crate::store::storage::{Disk, Overlay, Space, StorageError};
 use crate::strong::Strong;
 use alloc::vec::Vec;
 

@@ -3,8 +3,8 @@
 use super::place;
 use crate::base::path::{Field, Path};
 use crate::causal::cell::{Cell, Sibling, SlotId, Type};
-use crate::rows::{self, FieldName, FieldRow};
-use crate::storage::StorageError;
+use crate::store::rows::{self, FieldName, FieldRow};
+use crate::store::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::{Failure, Refusal, View, register};
 use crate::value::decimal::Decimal;

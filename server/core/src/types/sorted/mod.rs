@@ -37,7 +37,7 @@ pub enum SortedOp {
     /// Removes all members.
     Clear,
     /// Removes the members from one rank up to another, if it is the only operation of its write
-    /// and a [wipe](crate::wipes) can do that. Otherwise it does nothing.
+    /// and a [wipe](crate::store::wipes) can do that. Otherwise it does nothing.
     WipeRanks(u64, u64),
 }
 

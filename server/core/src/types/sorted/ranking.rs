@@ -3,7 +3,7 @@
 use super::Scored;
 use super::member::{members_from, whole_member};
 use crate::base::path::{Field, Path, PathKind};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::types::View;
 use crate::types::ordered::{Ordered, SORTED_MAX};
 use crate::value::score::{NAMED_BYTES_MAX, Place};

@@ -3,7 +3,7 @@
 use super::Scored;
 use super::member::{members_from, score};
 use super::ranking::Ranking;
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::types::View;
 use crate::types::ordered::{PAGE_BYTES_MAX, PageOrder, RankQuery, RankWindow};
 use crate::value::score::Place;

@@ -11,7 +11,7 @@ use crate::base::planted::{Bug, Planted};
 use crate::causal::cell::{Cell, Head, Register, Sibling, SlotUnit, VALUE_BYTES_MAX};
 use crate::causal::context::Context;
 use crate::causal::delta::{self, Effect};
-use crate::storage::StorageError;
+use crate::store::storage::StorageError;
 use crate::types::counter::Slots;
 use crate::types::set::SetChange;
 use crate::types::{
