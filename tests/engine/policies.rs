@@ -4,11 +4,11 @@ use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::causal::cell::Type;
 use meridian_core::node::{Config, Input, Operation, Reply, Request};
-use meridian_core::policy::{self, Policy};
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::store::storage::{Batch, Space, Storage};
 use meridian_core::types::Refusal;
+use meridian_core::types::policy::{self, Policy};
 use meridian_tests::lab::{Lab, bucket, config, increment, key, put, reset, write_of};
 
 const N1: usize = 0;

@@ -61,7 +61,7 @@ impl From<StorageError> for DumpEnd {
 pub type TakeValue<'a> = &'a mut dyn FnMut(DumpedValue<'_>) -> ControlFlow<()>;
 
 /// Passes on the values of all keys that exist at the time `now`, ordered by bucket, key and path.
-/// `has_databases` is true if the cluster has [the mark](crate::databases).
+/// `has_databases` is true if the cluster has [the mark](crate::types::databases).
 ///
 /// # Errors
 /// Returns errors of the storage. Unlike a listing, a dump skips no key that it cannot read.

@@ -19,8 +19,6 @@ pub mod round;
 // -- one replica ----------------------------------------------------------------------------------
 pub mod store;
 pub mod types;
-pub mod policy;
-pub mod databases;
 pub mod delta_log;
 pub mod replica;
 pub mod awaited;

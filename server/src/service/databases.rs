@@ -1,5 +1,5 @@
-//! The moment from which a cluster serves Redis: it gets [the mark](meridian_core::databases), if
-//! the buckets `redis-N` are unused.
+//! The moment from which a cluster serves Redis: it gets [the
+//! mark](meridian_core::types::databases), if the buckets `redis-N` are unused.
 
 use super::error::ServiceError;
 use super::local;
@@ -8,10 +8,10 @@ use super::state::Service;
 use crate::auth::Caller;
 use meridian_api::error::Code;
 use meridian_core::base::name::{Bucket, DATABASES};
-use meridian_core::databases;
 use meridian_core::listing::Query;
 use meridian_core::node::Level;
 use meridian_core::replica::write::WriteRequest;
+use meridian_core::types::databases;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 

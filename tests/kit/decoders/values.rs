@@ -20,9 +20,9 @@ use meridian_core::delta_log::Rest;
 use meridian_core::inspect::Inspection;
 use meridian_core::message::RepairRequestId;
 use meridian_core::plain_key::KeyMark;
-use meridian_core::policy::{OPERATIONS, Policy};
 use meridian_core::repair::{CanonicalRow, RepairRequest, RepairResponse, RowKey};
 use meridian_core::types::Value;
+use meridian_core::types::policy::{OPERATIONS, Policy};
 use std::fmt::Debug;
 
 /// Memory for lists of small items, each with its own allocation.

@@ -9,8 +9,8 @@ use meridian_core::base::name::Bucket;
 use meridian_core::causal::cell::Type;
 use meridian_core::causal::context::Context;
 use meridian_core::node::{Input, Operation, Request};
-use meridian_core::policy::{self, Policy};
 use meridian_core::replica::write::WriteRequest;
+use meridian_core::types::policy::{self, Policy};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 

@@ -29,6 +29,8 @@ pub(crate) mod single;
 pub mod sorted;
 pub mod stream;
 pub(crate) mod trim;
+pub mod policy;
+pub mod databases;
 
 pub use refusal::{Failure, Refusal};
 

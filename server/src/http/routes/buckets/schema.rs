@@ -1,7 +1,7 @@
 //! The JSON schema of a policy in a PUT.
 
 use crate::http::routes::openapi::shapes::{described, named, object, words};
-use meridian_core::policy::OPERATIONS;
+use meridian_core::types::policy::OPERATIONS;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
