@@ -9,12 +9,12 @@
 use meridian_core::causal::cell::Type;
 use meridian_core::causal::delta::Effect;
 use meridian_core::coordinator::{BallotContent, ClusterCommand, CoordinatorMessage};
-use meridian_core::delta_log::Rest;
 use meridian_core::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::message::Message;
 use meridian_core::promise::PromiseContent;
 use meridian_core::publication::ChannelMessage;
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
+use meridian_core::replica::delta_log::Rest;
 use meridian_core::store::storage::Space;
 use meridian_core::strong::StrongContent;
 use meridian_redis::table::{self, Action};

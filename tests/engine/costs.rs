@@ -11,10 +11,10 @@ use meridian_core::base::path::Path;
 use meridian_core::causal::cell::{Head, Sibling, Slot, Type};
 use meridian_core::causal::delta::{Delta, Effect};
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::delta_log::Rest;
 use meridian_core::listing::{self, Position, Query, Replicas};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Now, Operation, Output, Reply, Request};
+use meridian_core::replica::delta_log::Rest;
 use meridian_core::replica::read::ReadRequest;
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::store::storage::{

@@ -18,7 +18,7 @@ use crate::base::name::{Bucket, Key};
 use crate::causal::delta::{Change, Delta, Effect};
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::VersionVector;
-use crate::delta_log::{self, Missing, Reach, Rest};
+use crate::replica::delta_log::{self, Missing, Reach, Rest};
 use crate::store::range_tombstones::LiveRows;
 use crate::store::rows::{KeyRef, damaged_delta};
 use crate::store::storage::StorageError;

@@ -19,7 +19,6 @@ pub mod round;
 // -- one replica ----------------------------------------------------------------------------------
 pub mod store;
 pub mod types;
-pub mod delta_log;
 pub mod replica;
 pub mod awaited;
 pub mod listing;

@@ -14,6 +14,7 @@
 //! - A delta is applied when it is the next one of its origin and everything that its author had
 //!   seen was applied ([`Replica::gate`]).
 
+pub mod delta_log;
 mod anchors;
 mod apply;
 mod draft;
@@ -43,7 +44,7 @@ use crate::base::planted::{Bug, Planted};
 use crate::causal::delta::Delta;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{Anchors, ORIGINS_MAX, VersionVector};
-use crate::delta_log::Reach;
+use crate::replica::delta_log::Reach;
 use crate::store::counts::Coverage;
 use crate::store::merkle::{CountProgress, Seed, Tree};
 use crate::store::range_tombstones::{LiveRows, RangeTombstone, RangeTombstones, TombstoneScope};

@@ -7,7 +7,7 @@ use crate::base::id::{Dot, OriginId, ShardId};
 use crate::causal::delta::Delta;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::VersionVector;
-use crate::delta_log::{self, Cut};
+use crate::replica::delta_log::{self, Cut};
 use crate::store::counts::Coverage;
 use crate::store::merkle::{CountProgress, Tree};
 use crate::store::range_tombstones::RangeTombstones;

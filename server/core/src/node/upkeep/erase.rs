@@ -6,9 +6,9 @@
 
 use super::log_limit::PORTION_BYTES;
 use crate::base::id::ShardId;
-use crate::delta_log::Cut;
 use crate::node::{Node, Step};
 use crate::replica::Draft;
+use crate::replica::delta_log::Cut;
 use crate::store::storage::StorageError;
 
 impl Node {
