@@ -9,10 +9,10 @@
 use meridian_core::causal::cell::Type;
 use meridian_core::causal::delta::Effect;
 use meridian_core::coordinator::{BallotContent, ClusterCommand, CoordinatorMessage};
-use meridian_core::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::message::Message;
 use meridian_core::promise::PromiseContent;
 use meridian_core::publication::ChannelMessage;
+use meridian_core::query::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
 use meridian_core::replica::delta_log::Rest;
 use meridian_core::store::storage::Space;

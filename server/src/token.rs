@@ -22,8 +22,8 @@ use meridian_core::base::codec::{self, Encode as _, Reader};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::path::Path;
 use meridian_core::causal::context::Context;
-use meridian_core::feed::Selection;
-use meridian_core::listing::Position;
+use meridian_core::query::feed::Selection;
+use meridian_core::query::listing::Position;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 

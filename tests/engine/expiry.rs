@@ -6,9 +6,9 @@
 use meridian_core::base::expiry::{Lifetime, Ttl};
 use meridian_core::causal::cell::Type;
 use meridian_core::coordinator::{Copies, Holders, Placement};
-use meridian_core::inspect::{Finding, inspect};
-use meridian_core::listing::{self, Query, Replicas};
 use meridian_core::node::{Config, Input, Members, Node, Now, Operation, Reply};
+use meridian_core::query::inspect::{Finding, inspect};
+use meridian_core::query::listing::{self, Query, Replicas};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::store::range_tombstones::LiveRows;

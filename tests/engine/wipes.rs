@@ -3,8 +3,8 @@
 use crate::commands::{counted, measure, say};
 use meridian_core::base::id::NodeId;
 use meridian_core::base::name::Bucket;
-use meridian_core::feed::{FeedPosition, KeyChange, Progress, Selection};
 use meridian_core::node::{Config, Input, Now, Output};
+use meridian_core::query::feed::{FeedPosition, KeyChange, Progress, Selection};
 use meridian_core::store::storage::Space;
 use meridian_core::types::View;
 use meridian_redis::reply::Reply;

@@ -6,8 +6,8 @@ use crate::commands::arguments::{is, timeout};
 use crate::commands::streams::reads::{ReadOptions, Since};
 use crate::reply::Reply;
 use crate::table::{Flag, Keys, LAST_IDS};
-use meridian_core::awaited::Awaited;
 use meridian_core::base::name::Key;
+use meridian_core::query::awaited::Awaited;
 use meridian_core::value::group_record::GroupName;
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ use crate::table::{Action, Keys};
 use crate::terms::Terms;
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::Key;
-use meridian_core::plain_key::{KeyMark, PlainKey};
+use meridian_core::query::plain_key::{KeyMark, PlainKey};
 use meridian_core::types::Refusal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

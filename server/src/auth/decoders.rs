@@ -6,7 +6,7 @@ use super::ticket::TicketKey;
 use crate::decoder::{Decoder, texts};
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::name::Bucket;
-use meridian_core::feed::Selection;
+use meridian_core::query::feed::Selection;
 
 pub(crate) const DECODERS: [Decoder; 1] =
     [Decoder { name: "access-token", check, seeds, memory_per_byte: 64 }];

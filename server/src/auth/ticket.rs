@@ -12,7 +12,7 @@ use super::grant::{SECRET_PREFIX, SecretHash};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_core::base::expiry::ClusterTime;
-use meridian_core::feed::Selection;
+use meridian_core::query::feed::Selection;
 use ring::hmac;
 
 /// Time for which a ticket opens its watch, in milliseconds.

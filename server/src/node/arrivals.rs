@@ -4,8 +4,8 @@
 //! cancelled or moved to another node at any time, and no element is lost with it. A released
 //! client keeps its place until it has tried, so that one element releases one client.
 
-use meridian_core::awaited::Awaited;
 use meridian_core::base::path::PathKind;
+use meridian_core::query::awaited::Awaited;
 use meridian_core::store::rows;
 use meridian_core::store::storage::{Batch, Space};
 use std::collections::BTreeMap;

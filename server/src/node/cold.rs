@@ -7,7 +7,7 @@ use meridian_core::base::id::ShardId;
 use meridian_core::causal::delta::Delta;
 use meridian_core::message::Message;
 use meridian_core::node::{Operation, Request};
-use meridian_core::rehearsal;
+use meridian_core::query::rehearsal;
 use meridian_core::types::Failure;
 use metrics::Counter;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use super::frame::{self, FrameError};
 use anyhow::Context as _;
 use meridian_core::base::codec::{DecodeError, Encode as _, Reader, put_bytes};
 use meridian_core::base::name::{BUCKET_BYTES_MAX, Bucket, KEY_BYTES_MAX, Key};
-use meridian_core::inspect::{INSPECTION_BYTES_MAX, Inspection};
+use meridian_core::query::inspect::{INSPECTION_BYTES_MAX, Inspection};
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use tokio::task::spawn_blocking;

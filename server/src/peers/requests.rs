@@ -7,7 +7,7 @@ use super::{Peers, inspect, load};
 use crate::load::Sample;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::inspect::Inspection;
+use meridian_core::query::inspect::Inspection;
 use quinn::Connection;
 use std::time::Duration;
 use tokio::time::timeout;

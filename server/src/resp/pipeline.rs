@@ -5,7 +5,7 @@ use super::scripts::QueuedScripts;
 use super::session::Session;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::name::Key;
-use meridian_core::plain_key::KeyMark;
+use meridian_core::query::plain_key::KeyMark;
 use meridian_redis::codec::{self, REQUEST_BYTES_MAX};
 use meridian_redis::command::{Command, database};
 use meridian_redis::error::Error;

@@ -10,7 +10,7 @@ use crate::node::published::Published;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::Bucket;
-use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
+use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::replica::read::{Part, ReadRequest};
 use meridian_core::store::rows;
 use meridian_core::store::storage::StorageError;

@@ -14,8 +14,8 @@ use futures_util::future::join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::path::Path;
-use meridian_core::listing::{Entry, Position, Query};
 use meridian_core::node::{Operation, Request};
+use meridian_core::query::listing::{Entry, Position, Query};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::strong::{KeyAction, KeyOperation, Precondition, StrongReply, StrongRequest};
 

@@ -14,7 +14,7 @@ use crate::auth::Caller;
 use crate::node::clock;
 use futures_util::FutureExt as _;
 use futures_util::future::try_join_all;
-use meridian_core::listing::{Entry, Position, Query};
+use meridian_core::query::listing::{Entry, Position, Query};
 use meridian_core::store::storage::prefix_end;
 
 /// Maximum bytes of one node's page. The page ends before the entry that exceeds it.

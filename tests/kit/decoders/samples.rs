@@ -25,10 +25,10 @@ use meridian_core::coordinator::{
     LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueMajority, QueueRegion, QueueRules,
     Role, Site, VoterId, VoterState,
 };
-use meridian_core::inspect;
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
 use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::publication::{ChannelMessage, Publication};
+use meridian_core::query::inspect;
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::replica::delta_log::Rest;
 use meridian_core::rights_request::{RightsNeed, RightsRequest};

@@ -6,8 +6,8 @@ use meridian_core::base::id::{OriginId, RequestId};
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::base::name::{Bucket, ContentType, Key};
 use meridian_core::coordinator::{Lineage, VoterId};
-use meridian_core::listing::{Position, Query};
 use meridian_core::node::Room;
+use meridian_core::query::listing::{Position, Query};
 use meridian_core::round::{Round, RowChange};
 use meridian_core::strong::reencode::{StrongRow, reencode};
 use meridian_core::strong::{

@@ -148,7 +148,7 @@ impl Default for Config {
             repair_empty_min: 1_000,
             install_rows_max: 10_000,
             install_bytes_max: 16 << 20,
-            removal_rows_max: crate::rehearsal::REMOVAL_ROWS_MAX,
+            removal_rows_max: crate::query::rehearsal::REMOVAL_ROWS_MAX,
             origins_listed: 64,
             anchor_age_ms: 600_000,
             expire_wait_ms: 30_000,

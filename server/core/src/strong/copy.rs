@@ -5,7 +5,7 @@ use super::rows::{self, Area, Header};
 use crate::base::codec::Encode;
 use crate::base::name::{Bucket, Key};
 use crate::coordinator::Lineage;
-use crate::listing::{Position, Query};
+use crate::query::listing::{Position, Query};
 use crate::round::Round;
 use crate::store::storage::{Read, StorageError, prefix_end};
 use alloc::vec::Vec;

@@ -7,7 +7,7 @@ use super::request::{
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::idempotency::IdempotencyKey;
 use crate::base::name::{Bucket, ContentType, Key};
-use crate::listing::{Position, Query};
+use crate::query::listing::{Position, Query};
 use alloc::vec::Vec;
 
 /// The errors without a position, by their tags. New ones go at the end.

@@ -2,7 +2,7 @@
 
 use crate::base::idempotency::IdempotencyKey;
 use crate::base::name::{Bucket, ContentType, Key};
-use crate::listing::{Position, Query};
+use crate::query::listing::{Position, Query};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::causal::cell::Type;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::counter::CounterOp;
 

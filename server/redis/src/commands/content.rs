@@ -9,7 +9,7 @@ use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::base::name::Member;
 use meridian_core::base::path::Field;
 use meridian_core::causal::cell::Type;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::Write;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::list::{Item, ListOp};

@@ -10,7 +10,7 @@ use crate::call::{Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::name::DATABASES;
-use meridian_core::plain_key::PlainKey;
+use meridian_core::query::plain_key::PlainKey;
 use std::ops::ControlFlow;
 
 /// Number of keys that a flush deletes key by key.

@@ -8,7 +8,7 @@ use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::path::Field;
 use meridian_core::causal::cell::Type;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::map::FieldWrite;

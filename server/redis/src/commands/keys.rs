@@ -7,7 +7,7 @@ use crate::error::{Error, quoted};
 use crate::reply::Reply;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::expiry::{ClusterTime, Lifetime};
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::replica::write::Write;
 
 /// Returns the name of a type. A type that Redis lacks has its own name.

@@ -8,7 +8,7 @@ use super::values::{self, after};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -10,7 +10,7 @@ use crate::glob::{self, PATTERN_BYTES_MAX};
 use crate::reply::Reply;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::Key;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use meridian_core::types::sorted::Scored;
 use meridian_core::value::score::name_of;

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::Member;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::types::set::SetOp;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

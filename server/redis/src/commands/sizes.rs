@@ -6,7 +6,7 @@ use super::{elements, json, scans};
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::types::flat::FieldValue;
 use meridian_core::types::list::Item;
 use meridian_core::types::stream::StreamEntry;

@@ -7,7 +7,7 @@ use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::Field;
 use meridian_core::causal::cell::{Blob, Type};
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, Written};
 use meridian_core::types::Refusal;
 use meridian_core::types::flat::FieldValue;

@@ -17,7 +17,7 @@ use meridian_api::error::Code;
 use meridian_api::{input, ttl};
 use meridian_core::base::name::Bucket;
 use meridian_core::causal::cell::Type;
-use meridian_core::listing::{Entry, ListedValue, Query};
+use meridian_core::query::listing::{Entry, ListedValue, Query};
 use meridian_core::types::policy::{self, OPERATIONS, Policy};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;

@@ -17,7 +17,7 @@ use meridian_api::contents::{BucketPage, BucketSize, DeletionStep};
 use meridian_api::error::Code;
 use meridian_api::kv::from_key64;
 use meridian_core::base::name::Bucket;
-use meridian_core::listing::Position;
+use meridian_core::query::listing::Position;
 
 /// The parameters of a deletion.
 const DELETION: [&str; 9] =

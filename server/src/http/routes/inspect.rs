@@ -15,7 +15,7 @@ use meridian_core::base::id::Dot;
 use meridian_core::base::name::ContentType;
 use meridian_core::base::path::{Field, PathKind};
 use meridian_core::causal::cell::{Blob, Head, Register, RunningTotal, SlotUnit, Type};
-use meridian_core::inspect::{
+use meridian_core::query::inspect::{
     FieldEntry, Finding, Inspection, KeyContent, MemberEntry, Piece, SHOWN_MAX, SiblingEntry, SlotEntry,
 };
 use meridian_core::types::{bounded, document};

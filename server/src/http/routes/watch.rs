@@ -19,7 +19,7 @@ use hyper::header::ACCEPT;
 use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
 use meridian_api::listing::KeyEntry;
-use meridian_core::feed::Selection;
+use meridian_core::query::feed::Selection;
 use meridian_core::strong::EntryChange;
 use serde::Serialize;
 use std::fmt::Display;

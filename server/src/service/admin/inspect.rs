@@ -7,7 +7,7 @@ use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::Role;
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::inspect::{Inspection, agree};
+use meridian_core::query::inspect::{Inspection, agree};
 use std::collections::BTreeMap;
 
 /// The answers of the data nodes that hold a key.

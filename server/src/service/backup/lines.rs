@@ -11,7 +11,7 @@ use meridian_api::error::Code;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::{name, ttl};
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::dump::DumpedValue;
+use meridian_core::query::dump::DumpedValue;
 use meridian_core::strong::StrongEntry;
 use meridian_core::types::Value;
 use meridian_core::types::policy::Policy;

@@ -1,8 +1,8 @@
 //! The encoding of lists, streams, HyperLogLogs and documents in [frames](super::frames).
 
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
-use meridian_core::awaited::Awaited;
 use meridian_core::base::codec::{DecodeError, put_bytes};
+use meridian_core::query::awaited::Awaited;
 use meridian_core::types::distinct::DistinctChange;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::elements::Removal;

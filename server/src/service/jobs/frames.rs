@@ -4,7 +4,7 @@ use crate::service::forward::wire::{Wire, WireInput, wire, wire_enums, wire_stru
 use crate::service::reply::JobReply;
 use meridian_core::base::codec::{DecodeError, Encode, put_bytes};
 use meridian_core::base::name::DATABASES_ALL;
-use meridian_core::plain_key::KeyMark;
+use meridian_core::query::plain_key::KeyMark;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit, Watched};
 use meridian_redis::reply::Reply;

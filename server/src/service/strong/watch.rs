@@ -13,7 +13,7 @@ use crate::service::request::{CallOptions, StrongSince, StrongWatchCall};
 use crate::service::state::Service;
 use crate::service::watch::calls::while_allowed;
 use futures_util::FutureExt as _;
-use meridian_core::feed::Selection;
+use meridian_core::query::feed::Selection;
 use meridian_core::strong::{Revision, StrongRequest};
 
 impl Service {

@@ -2,7 +2,7 @@
 //! changes of its own keys.
 
 use meridian_core::coordinator::Lineage;
-use meridian_core::feed::Selection;
+use meridian_core::query::feed::Selection;
 use meridian_core::strong::{EntryChange, EntryChanges, Revision};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -11,7 +11,7 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::{Bucket, Key};
-use meridian_core::feed::{FeedPosition, Selection};
+use meridian_core::query::feed::{FeedPosition, Selection};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::ControlFlow;

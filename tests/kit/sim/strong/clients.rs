@@ -12,8 +12,8 @@ use meridian_core::base::id::RequestId;
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::base::name::{Bucket, ContentType, Key};
 use meridian_core::coordinator::Lineage;
-use meridian_core::listing::Query;
 use meridian_core::node::Input;
+use meridian_core::query::listing::Query;
 use meridian_core::strong::{
     KeyAction, KeyOperation, KeyOutcome, LeaseId, Owner, Precondition, Revision, StrongAnswer, StrongCall,
     StrongError, StrongReply, StrongRequest, StrongValue,

@@ -1,7 +1,7 @@
 //! The results of requests on the keys of one bucket. It shares no logic with core.
 
 use meridian_core::base::name::Key;
-use meridian_core::listing::Query;
+use meridian_core::query::listing::Query;
 use meridian_core::strong::{
     KeyAction, KeyOperation, KeyOutcome, LeaseId, ListedEntry, Precondition, Revision, StrongEntry,
     StrongError, StrongReply, StrongRequest,

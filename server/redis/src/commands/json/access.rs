@@ -6,7 +6,7 @@ use crate::commands::values::{self, PART_BYTES};
 use crate::error::Error;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::causal::cell::Type;
-use meridian_core::plain_key::PlainKey;
+use meridian_core::query::plain_key::PlainKey;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
 use meridian_core::types::Failure;
 use meridian_core::types::Refusal::PageRequired;

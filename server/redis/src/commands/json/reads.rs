@@ -6,7 +6,7 @@ use crate::call::{Budget, Call, Name, Outcome};
 use crate::commands::arguments::is;
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::value::json::{Json, JsonKind};
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::{Json, JsonKind};

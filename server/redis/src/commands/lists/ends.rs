@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::causal::cell::{Blob, Type};
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::types::list::{ListChange, ListOp};
 use meridian_core::value::item_id::End;
 

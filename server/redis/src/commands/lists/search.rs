@@ -7,7 +7,7 @@ use crate::commands::values::{self, ALL_RANKS};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::types::list::{Item, ListChange, ListOp};
 use meridian_core::value::item_id::{End, ItemId};
 

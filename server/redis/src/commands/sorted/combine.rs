@@ -9,7 +9,7 @@ use crate::float;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::Member;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::types::sorted::Scored;
 use meridian_core::value::score::Score;
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@ use crate::commands::arguments::{self, Draw, is};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::value::score::Place;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -7,7 +7,7 @@ use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::types::elements::TRIMMED_MAX;
 use meridian_core::types::sorted::{Scored, SortedOp};
 use meridian_core::value::score::{Keep, Score};

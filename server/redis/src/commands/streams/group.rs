@@ -4,7 +4,7 @@ use crate::call::{Budget, Call, Name};
 use crate::commands::elements;
 use crate::error::{Error, quoted_whole};
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::types::elements::Elements;
 use meridian_core::types::groups::Groups;
 use meridian_core::types::stream::{StreamEntry, StreamOp};

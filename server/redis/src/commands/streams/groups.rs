@@ -8,7 +8,7 @@ use crate::commands::elements;
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::types::stream::StreamOp;
 use meridian_core::value::group_record::{GroupFact, GroupList, GroupName, GroupRecord};
 use meridian_core::value::stream_entry::{EntryId, StreamState};

@@ -8,7 +8,7 @@ use crate::commands::arguments::{integer, is};
 use crate::commands::elements;
 use crate::error::{Error, quoted};
 use crate::reply::Reply;
-use meridian_core::plain_key::{PlainKey, PlainType};
+use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::types::groups::Groups;
 use meridian_core::value::group_record::{Consumer, GroupFact, GroupList, GroupName, GroupRecord};
 use meridian_core::value::item_id::End;

@@ -6,7 +6,7 @@ use crate::commands::arguments::{integer, is, timeout_ms};
 use crate::commands::{elements, values};
 use crate::error::Error;
 use crate::reply::Reply;
-use meridian_core::plain_key::PlainType;
+use meridian_core::query::plain_key::PlainType;
 use meridian_core::value::item_id::End;
 use meridian_core::value::stream_entry::EntryId;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use hyper::StatusCode;
 use meridian_api::error::Code;
 use meridian_api::kv::key64;
 use meridian_api::listing::{KeyEntry, KeyPage};
-use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
+use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use serde_json::value::RawValue;
 
 /// Maximum bytes of a page's entries. The page ends before the entry that exceeds it.

@@ -7,8 +7,8 @@ use crate::service::error::ServiceError;
 use crate::service::reply::Served;
 use crate::service::waiter::{WaitAt, Waiter};
 use meridian_api::strong::WAIT_MAX;
-use meridian_core::awaited::Awaited;
 use meridian_core::base::name::{Bucket, Key};
+use meridian_core::query::awaited::Awaited;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 

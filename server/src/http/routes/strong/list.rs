@@ -12,7 +12,7 @@ use crate::node::dropped::shown;
 use crate::service::reply::{ListReply, entry_name};
 use hyper::StatusCode;
 use hyper::header::IF_MATCH;
-use meridian_core::listing::{Entry, ListedKey, ListedValue, Position, Query};
+use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::strong::{ListedEntry, StrongPage, StrongReply, StrongRequest};
 use std::collections::BTreeMap;
 

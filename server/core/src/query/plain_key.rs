@@ -12,7 +12,7 @@ use crate::base::path::{Field, Path, PathKind};
 use crate::causal::cell::{Cell, Sibling, Type};
 use crate::causal::delta::{Change, Effect};
 use crate::causal::version_vector::VersionVector;
-use crate::feed::{FeedPosition, FeedSource};
+use crate::query::feed::{FeedPosition, FeedSource};
 use crate::store::counts::Counted;
 use crate::store::rows::{self, KeyRef};
 use crate::store::storage::StorageError;

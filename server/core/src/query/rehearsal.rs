@@ -9,7 +9,7 @@ use crate::base::idempotency::ReceiptChange;
 use crate::base::name::{Bucket, Key};
 use crate::base::path::{Path, PathKind};
 use crate::causal::delta::{Delta, Effect, Spared};
-use crate::feed::FeedSource;
+use crate::query::feed::FeedSource;
 use crate::replica::write::{self, Author, WriteRequest, Written};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};
 use crate::store::order_tree::Pages;

@@ -1,0 +1,11 @@
+//! Reads that go beyond one value of one key: listings, dumps, feeds and views of rows.
+//!
+//! The modules are listed in reading order.
+
+pub mod awaited;
+pub mod listing;
+pub mod dump;
+pub mod feed;
+pub mod rehearsal;
+pub mod plain_key;
+pub mod inspect;
