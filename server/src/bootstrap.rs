@@ -31,7 +31,7 @@ use meridian_core::causal::delta::Delta;
 use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::migration::AnyFormat;
 use meridian_core::node::Input;
-use meridian_core::salvage::{self, Salvaged, Survey};
+use meridian_core::repair::salvage::{self, Salvaged, Survey};
 use std::collections::BTreeMap;
 use std::mem;
 use std::ops::ControlFlow;

@@ -22,8 +22,6 @@ pub mod types;
 pub mod replica;
 pub mod query;
 pub mod repair;
-pub mod salvage;
-pub mod parking;
 
 // -- the cluster ----------------------------------------------------------------------------------
 pub mod coordinator;

@@ -8,7 +8,7 @@ use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::{Dot, OriginId, ShardId};
 use meridian_core::causal::delta::FOOTPRINT_PER_BYTE_MAX;
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::salvage::Survey;
+use meridian_core::repair::salvage::Survey;
 use meridian_core::store::rows::reencode::sealed;
 use meridian_core::store::storage::{Batch, MemStorage, Space, Storage as _};
 use std::collections::BTreeSet;

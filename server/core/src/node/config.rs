@@ -4,7 +4,7 @@ use super::replication::freshness::POLL_MS;
 use crate::base::name::ShardCount;
 use crate::base::planted::Planted;
 use crate::coordinator::{CoordinatorConfig, Role};
-use crate::parking::PARKED_BYTES_MAX;
+use crate::repair::parking::PARKED_BYTES_MAX;
 use crate::store::merkle::Seed;
 use crate::strong::StrongLimits;
 

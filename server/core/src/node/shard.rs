@@ -12,7 +12,7 @@ use crate::base::shard_table::ShardTable;
 use crate::causal::version_vector::{Anchor, VersionVector};
 use crate::message::Message;
 use crate::node::Output;
-use crate::parking::Parking;
+use crate::repair::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
 use crate::room::{Backlog, Room};
 use crate::store::storage::Batch;

@@ -25,6 +25,8 @@
 mod source;
 mod receiver;
 mod wire;
+pub mod salvage;
+pub mod parking;
 
 use crate::base::id::ShardId;
 use crate::base::name::ShardCount;

@@ -11,7 +11,7 @@ use crate::message::{Message, PollScope};
 use crate::node::savepoint::BeforeWrites;
 use crate::node::shard::Shard;
 use crate::node::{Node, Now, Output, Step};
-use crate::parking::DeltaUnit;
+use crate::repair::parking::DeltaUnit;
 use crate::replica::Gate;
 use crate::replica::delta_log::{self, Rest};
 use crate::room::{Room, keep_removals};
