@@ -8,7 +8,7 @@
 
 use meridian_core::causal::cell::Type;
 use meridian_core::causal::delta::Effect;
-use meridian_core::coordinator::{BallotContent, ClusterCommand, CoordinatorMessage};
+use meridian_core::cluster::coordinator::{BallotContent, ClusterCommand, CoordinatorMessage};
 use meridian_core::message::Message;
 use meridian_core::promise::PromiseContent;
 use meridian_core::publication::ChannelMessage;

@@ -10,7 +10,8 @@
 //!
 //! - Meanwhile the node refuses requests for keys, and tells its peers that its replicas are out of
 //!   service. So two nodes without their data do not take each other for complete.
-//! - [`meridian_core::bootstrap`] decides when it may serve. This file asks peers, and keeps notes.
+//! - [`meridian_core::cluster::bootstrap`] decides when it may serve. This file asks peers, and
+//!   keeps notes.
 //! - Deltas of the damaged database that no peer has are recovered before the node serves. So
 //!   clients do not miss writes that this node has acknowledged. The core handles these deltas like
 //!   those of a peer: it ignores known ones, and parks those that depend on missing ones.
@@ -26,9 +27,9 @@ use futures_util::future::join_all;
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::base::planted::Planted;
 use meridian_core::base::shard_table::ShardRanges;
-use meridian_core::bootstrap::{Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance};
 use meridian_core::causal::delta::Delta;
 use meridian_core::causal::version_vector::VersionVector;
+use meridian_core::cluster::bootstrap::{Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance};
 use meridian_core::migration::AnyFormat;
 use meridian_core::node::Input;
 use meridian_core::repair::salvage::{self, Salvaged, Survey};

@@ -6,7 +6,7 @@ use crate::load::{BOUNDS_SECONDS, Load};
 use backups::BackupTimes;
 use hyper::{Method, StatusCode};
 use meridian_api::cluster::Link;
-use meridian_core::health::Problem;
+use meridian_core::cluster::health::Problem;
 use meridian_core::node::Figures;
 use metrics::{
     Counter, Gauge, Histogram, Label, counter, describe_counter, describe_gauge, describe_histogram, gauge,

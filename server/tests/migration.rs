@@ -3,7 +3,7 @@
 use meridian_core::base::id::OriginId;
 use meridian_core::base::name::ShardCount;
 use meridian_core::base::version::FORMAT;
-use meridian_core::coordinator::CoordinatorConfig;
+use meridian_core::cluster::coordinator::CoordinatorConfig;
 use meridian_core::migration::Migration;
 use meridian_core::node::{Config, Node, OpenError};
 use meridian_core::store::storage::{Batch, MemStorage, Read as _, Space, Storage as _};

@@ -5,7 +5,7 @@
 
 use meridian_core::base::expiry::{Lifetime, Ttl};
 use meridian_core::causal::cell::Type;
-use meridian_core::coordinator::{Copies, Holders, Placement};
+use meridian_core::cluster::coordinator::{Copies, Holders, Placement};
 use meridian_core::node::{Config, Input, Members, Node, Now, Operation, Reply};
 use meridian_core::query::inspect::{Finding, inspect};
 use meridian_core::query::listing::{self, Query, Replicas};

@@ -4,10 +4,12 @@ use meridian_core::base::id::{NodeId, OriginId};
 use meridian_core::base::name::ShardCount;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::planted::Planted;
-use meridian_core::coordinator::{
+use meridian_core::cluster::coordinator::{
     ClusterMap, ClusterMember, Copies, Holders, Lineage, NextHolders, Placement, Role, Site, VoterId,
 };
-use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Remedy, Standing, map_hash};
+use meridian_core::cluster::health::{
+    HealthView, LinkHealth, NodeHealth, Problem, Remedy, Standing, map_hash,
+};
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 
@@ -127,7 +129,7 @@ fn map() -> ClusterMap {
         store: None,
         replaces: [].into(),
         leaders: Vec::new(),
-        queues: meridian_core::coordinator::QueueRules::default(),
+        queues: meridian_core::cluster::coordinator::QueueRules::default(),
         removed_ms: 0,
         departed: [].into(),
     }

@@ -4,7 +4,7 @@ use crate::outsiders;
 use crate::queue_homes::pass;
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{OriginId, RequestId};
-use meridian_core::coordinator::{CoordinatorConfig, Copies, Holders, NextHolders, Placement};
+use meridian_core::cluster::coordinator::{CoordinatorConfig, Copies, Holders, NextHolders, Placement};
 use meridian_core::message::{Message, PollId, PollScope};
 use meridian_core::node::{Condition, Config, Input, Members, Node, Now, Operation, Output, Room, Wait};
 use meridian_core::replica::read::ReadRequest;

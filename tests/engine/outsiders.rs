@@ -4,7 +4,7 @@ use crate::bounded::{succeeds, tries};
 use crate::queue_homes::{pass, pass_losing};
 use meridian_core::base::id::RequestId;
 use meridian_core::causal::cell::Type;
-use meridian_core::coordinator::{
+use meridian_core::cluster::coordinator::{
     ClusterCommand, CoordinatorConfig, CoordinatorMessage, Copies, Holders, LeaderEntry,
 };
 use meridian_core::message::Message;

@@ -2,7 +2,7 @@
 
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::planted::{Bug, Planted};
-use meridian_core::coordinator::{QueueMajority, QueueRules};
+use meridian_core::cluster::coordinator::{QueueMajority, QueueRules};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, HomeState, Input, Members, Now, Output, Room};
 use meridian_core::types::Refusal;

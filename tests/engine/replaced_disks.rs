@@ -3,7 +3,7 @@
 use crate::outsiders::{cluster_with, cut_off, place, start_empty};
 use crate::queue_homes::{pass, pass_losing};
 use meridian_core::base::id::RequestId;
-use meridian_core::coordinator::{ClusterCommand, Copies};
+use meridian_core::cluster::coordinator::{ClusterCommand, Copies};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input};
 use meridian_tests::lab::{Lab, SHARD, config, node_id, put};

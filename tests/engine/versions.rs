@@ -5,7 +5,7 @@ use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::{NodeId, OriginId, RequestId};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
-use meridian_core::coordinator::CoordinatorConfig;
+use meridian_core::cluster::coordinator::CoordinatorConfig;
 use meridian_core::node::{Config, Input, Node, Now, Output, Request, Role};
 use meridian_core::store::storage::{Batch, MemStorage, Space, Storage as _};
 use meridian_tests::lab::{config, node_id, put};

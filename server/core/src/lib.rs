@@ -14,7 +14,6 @@ extern crate alloc;
 pub mod base;
 pub mod value;
 pub mod causal;
-pub mod round;
 
 // -- one replica ----------------------------------------------------------------------------------
 pub mod store;
@@ -24,11 +23,7 @@ pub mod query;
 pub mod repair;
 
 // -- the cluster ----------------------------------------------------------------------------------
-pub mod coordinator;
-pub mod health;
-pub mod bootstrap;
-pub mod room;
-pub mod homes;
+pub mod cluster;
 pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------

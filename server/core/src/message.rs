@@ -24,7 +24,7 @@ use crate::base::idempotency::KeyTimes;
 use crate::base::version::VersionNotice;
 use crate::causal::delta::{Delta, decode_deltas, encode_deltas};
 use crate::causal::version_vector::VersionVector;
-use crate::coordinator::CoordinatorMessage;
+use crate::cluster::coordinator::CoordinatorMessage;
 use crate::promise::PromiseMessage;
 use crate::publication::ChannelMessage;
 use crate::repair::{RepairRequest, RepairResponse};

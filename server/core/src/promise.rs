@@ -2,7 +2,7 @@
 
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::{NodeId, OriginId, ShardId};
-use crate::room::Room;
+use crate::cluster::room::Room;
 
 /// A message about the home of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use crate::store::{ReadReplica, Store, Writer};
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
+use meridian_core::cluster::room::Workers;
 use meridian_core::node::Room;
 use meridian_core::query::rehearsal;
 use meridian_core::replica::write::{WriteRequest, Written};
-use meridian_core::room::Workers;
 use meridian_core::store::rows::KeyRef;
 use meridian_core::types::{Failure, Refusal};
 

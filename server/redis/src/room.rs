@@ -9,7 +9,7 @@
 use crate::call::{Call, bucket};
 use crate::error::Error;
 use crate::table::{Action, Spec};
-use meridian_core::room::{Room, Workers};
+use meridian_core::cluster::room::{Room, Workers};
 
 /// Checks that the disk has room for a command. Returns true if it counts as a removal.
 pub(crate) fn admit(spec: &Spec, database: u8, call: &mut Call<'_>) -> Result<bool, Error> {

@@ -3,10 +3,10 @@
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
+use meridian_core::cluster::room::Workers;
 use meridian_core::node::{Room, Transaction};
 use meridian_core::query::feed::FeedSource;
 use meridian_core::replica::write::{WriteRequest, Written};
-use meridian_core::room::Workers;
 use meridian_core::store::rows::KeyRef;
 use meridian_core::store::storage::StorageError;
 use meridian_core::types::Refusal;

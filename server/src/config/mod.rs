@@ -30,7 +30,7 @@ use clap::{Arg, ArgMatches, Command};
 use given::Given;
 use meridian_api::cluster::Role;
 use meridian_core::base::name::ShardCount;
-use meridian_core::homes::HomeScope;
+use meridian_core::cluster::homes::HomeScope;
 use options::{OPTIONS, OptionSpec};
 use sources::{CONFIG, file_path, from_command_line, from_variables, read_file, unknown, variables};
 use std::ffi::OsString;

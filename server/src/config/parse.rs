@@ -5,7 +5,7 @@ use hyper::http::uri::Authority;
 use meridian_api::ttl;
 use meridian_core::base::expiry::TTL_MS_MAX;
 use meridian_core::base::name::ShardCount;
-use meridian_core::homes::HomeScope;
+use meridian_core::cluster::homes::HomeScope;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;

@@ -18,7 +18,7 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::coordinator::{ClusterCommand, ClusterError};
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterError};
 use meridian_core::node::{AtomicBatch, Input, Level, Operation, Reply, Request, Room, Wait, Waited};
 use meridian_core::query::inspect::{Finding, Inspection};
 use meridian_core::replica::read::{ReadRequest, ReadResult};

@@ -7,8 +7,8 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use meridian_core::base::id::{NodeId, RequestId, ShardId};
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::version::{Version, VersionNotice};
-use meridian_core::coordinator::{ClusterError, ClusterMap, Obstacle};
-use meridian_core::health::Standing;
+use meridian_core::cluster::coordinator::{ClusterError, ClusterMap, Obstacle};
+use meridian_core::cluster::health::Standing;
 use meridian_core::node::{Freshness, Level, Node, Waited};
 use meridian_core::strong::StrongState;
 use std::collections::{BTreeMap, BTreeSet};
@@ -335,7 +335,7 @@ impl Membership {
 mod tests {
     use super::*;
     use meridian_core::base::id::OriginId;
-    use meridian_core::coordinator::{Lineage, QueueRules};
+    use meridian_core::cluster::coordinator::{Lineage, QueueRules};
 
     fn map(epoch: u64) -> ClusterMap {
         ClusterMap {

@@ -6,7 +6,7 @@
 
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::coordinator::CoordinatorMessage;
+use meridian_core::cluster::coordinator::CoordinatorMessage;
 use meridian_core::message::{Message, PollScope, ReplicaReport};
 use meridian_core::strong::StrongMessage;
 use metrics::Counter;

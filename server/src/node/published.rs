@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::{Arc, LazyLock, OnceLock};
 
-pub use meridian_core::bootstrap::ReplicaSummary;
+pub use meridian_core::cluster::bootstrap::ReplicaSummary;
 
 /// A session, with its text once a client has needed it.
 pub struct SessionToken {

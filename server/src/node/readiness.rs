@@ -2,7 +2,7 @@
 //! of an operator.
 
 use arc_swap::ArcSwapOption;
-use meridian_core::bootstrap::Hindrance;
+use meridian_core::cluster::bootstrap::Hindrance;
 use meridian_core::node::Lack;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;

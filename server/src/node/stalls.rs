@@ -3,7 +3,7 @@
 //! A sync can hang. So can a write: RocksDB blocks it while its memtables are full.
 
 use super::clock;
-use meridian_core::health::{DISK_WAIT_MS_MAX, SLOW_MEMORY_MS};
+use meridian_core::cluster::health::{DISK_WAIT_MS_MAX, SLOW_MEMORY_MS};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 

@@ -7,7 +7,7 @@ use super::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::NodeId;
-use meridian_core::homes::Fitness;
+use meridian_core::cluster::homes::Fitness;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use std::time::Duration;

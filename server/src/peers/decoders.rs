@@ -15,7 +15,7 @@ use meridian_core::base::id::{Dot, NodeId, OriginId};
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::version::{FORMAT, Version, VersionNotice};
-use meridian_core::homes::Fitness;
+use meridian_core::cluster::homes::Fitness;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use uuid::Uuid;

@@ -6,7 +6,7 @@ use super::presence::{Presence, Settlement};
 use super::vectors::Vectors;
 use super::{Peers, announce, detour};
 use meridian_core::base::id::NodeId;
-use meridian_core::homes::{Fitness, ReachedNode};
+use meridian_core::cluster::homes::{Fitness, ReachedNode};
 use std::mem;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -7,7 +7,7 @@ use super::state::PeersState;
 use super::status;
 use futures_util::future::join_all;
 use meridian_api::cluster::{Link, NodeStatus};
-use meridian_core::coordinator::{ClusterMap, Placement, Role};
+use meridian_core::cluster::coordinator::{ClusterMap, Placement, Role};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, timeout};

@@ -2,7 +2,7 @@
 
 use meridian_core::base::codec::{self, DecodeError, Encode, Reader};
 use meridian_core::base::id::NodeId;
-use meridian_core::homes::{Fitness, ReachedNode};
+use meridian_core::cluster::homes::{Fitness, ReachedNode};
 use tokio::sync::{Notify, watch};
 
 /// The announcement of a data node.

@@ -11,7 +11,7 @@ use super::presence::Presence;
 use crate::node::clock;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::{NodeId, OriginId};
-use meridian_core::homes::{Fitness, ReachedNode};
+use meridian_core::cluster::homes::{Fitness, ReachedNode};
 use quinn::Connection;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

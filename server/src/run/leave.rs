@@ -5,7 +5,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::version::FORMAT;
-use meridian_core::coordinator::{ClusterCommand, ClusterMap};
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

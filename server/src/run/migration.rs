@@ -5,7 +5,7 @@ use crate::disk::rocks::Rocks;
 use crate::peers::Member;
 use meridian_core::base::id::OriginId;
 use meridian_core::base::version::{FORMAT, FORMAT_PREVIOUS};
-use meridian_core::coordinator::Site;
+use meridian_core::cluster::coordinator::Site;
 use meridian_core::migration::Migration;
 use meridian_core::node::{Config, Node};
 use std::time::{Duration, Instant};

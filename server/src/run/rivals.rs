@@ -1,7 +1,7 @@
 //! The log line about another cluster that does not become one with this cluster.
 
 use crate::service::Service;
-use meridian_core::coordinator::ClusterError;
+use meridian_core::cluster::coordinator::ClusterError;
 
 /// Logs an error once after such a cluster has appeared.
 pub(super) fn check(Service { node, peers, .. }: &Service) {

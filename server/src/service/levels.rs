@@ -12,7 +12,7 @@ use super::state::Service;
 use crate::node::clock;
 use meridian_api::error::Code;
 use meridian_core::base::id::ShardId;
-use meridian_core::coordinator::{ClusterMap, Role};
+use meridian_core::cluster::coordinator::{ClusterMap, Role};
 use meridian_core::node::{Condition, Level, Wait, Waited};
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use super::state::Service;
 use crate::node::clock;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::base::id::{NodeId, ShardId};
-use meridian_core::coordinator::QueueMajority;
+use meridian_core::cluster::coordinator::QueueMajority;
 use meridian_core::node::{HomeState, Input, Level, Room};
 use meridian_core::types::{Refusal, Write};
 use std::time::Duration;

@@ -20,7 +20,7 @@ use meridian_api::error::Code;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::{Bucket, Key, ShardCount};
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::homes::HomeScope;
+use meridian_core::cluster::homes::HomeScope;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

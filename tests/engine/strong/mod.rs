@@ -6,7 +6,7 @@ mod recovery;
 use meridian_core::base::id::{NodeId, OriginId, RequestId};
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::base::name::{Bucket, ContentType, Key, ShardCount};
-use meridian_core::coordinator::{ClusterCommand, CoordinatorConfig};
+use meridian_core::cluster::coordinator::{ClusterCommand, CoordinatorConfig};
 use meridian_core::node::{Config, Input, Node, Now, Output, Room};
 use meridian_core::query::listing::Query;
 use meridian_core::store::storage::{MemStorage, Space, Storage as _, StorageError};

@@ -20,7 +20,7 @@ use meridian_core::causal::delta::{Change, Delta, Effect, SlotEnd, Spared};
 use meridian_core::causal::frontier::Frontier;
 use meridian_core::causal::receipt::{Double, Receipt};
 use meridian_core::causal::version_vector::{AnchorRecord, VersionVector};
-use meridian_core::coordinator::{
+use meridian_core::cluster::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
     LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueMajority, QueueRegion, QueueRules,
     Role, Site, VoterId, VoterState,
@@ -486,7 +486,7 @@ fn promise_messages() -> [PromiseMessage; 6] {
     let contents = [
         PromiseContent::Ask,
         PromiseContent::Want,
-        PromiseContent::Promise { is_fit: true, room: meridian_core::room::Room::Low },
+        PromiseContent::Promise { is_fit: true, room: meridian_core::cluster::room::Room::Low },
         PromiseContent::Redirect(NodeId(7)),
         PromiseContent::Release { successor: None },
         PromiseContent::Release { successor: Some(NodeId(u128::MAX)) },

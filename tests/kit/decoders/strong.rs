@@ -5,10 +5,10 @@ use meridian_core::base::codec::{Encode, put_varint};
 use meridian_core::base::id::{OriginId, RequestId};
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::base::name::{Bucket, ContentType, Key};
-use meridian_core::coordinator::{Lineage, VoterId};
+use meridian_core::cluster::coordinator::{Lineage, VoterId};
+use meridian_core::cluster::round::{Round, RowChange};
 use meridian_core::node::Room;
 use meridian_core::query::listing::{Position, Query};
-use meridian_core::round::{Round, RowChange};
 use meridian_core::strong::reencode::{StrongRow, reencode};
 use meridian_core::strong::{
     CallAttempt, CopyPart, CopyStatus, ForwardedCall, ForwardedCalls, KeyAction, KeyOperation, KeyOutcome,

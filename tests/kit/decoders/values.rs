@@ -15,7 +15,7 @@ use meridian_core::causal::context::{Context, Seen};
 use meridian_core::causal::delta::{Delta, FOOTPRINT_PER_BYTE_MAX};
 use meridian_core::causal::receipt::{Double, Receipt};
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::coordinator::VoterState;
+use meridian_core::cluster::coordinator::VoterState;
 use meridian_core::message::RepairRequestId;
 use meridian_core::query::inspect::Inspection;
 use meridian_core::query::plain_key::KeyMark;

@@ -4,7 +4,7 @@ use super::{Disk, Schedule};
 use crate::model::path_state::PathState;
 use crate::model::{self, Model};
 use meridian_core::base::id::{NodeId, ShardId};
-use meridian_core::coordinator::Holders;
+use meridian_core::cluster::coordinator::Holders;
 use meridian_core::node::Input;
 use std::collections::BTreeSet;
 

@@ -38,7 +38,7 @@ use meridian_core::base::id::{Dot, NodeId, OriginId, RequestId};
 use meridian_core::base::name::{Bucket, Key, Member, ShardCount};
 use meridian_core::causal::cell::Type;
 use meridian_core::causal::context::Context;
-use meridian_core::coordinator::Holders;
+use meridian_core::cluster::coordinator::Holders;
 use meridian_core::node::{Config, Node};
 use meridian_core::store::merkle::Seed;
 use meridian_core::store::storage::MemStorage;

@@ -8,7 +8,7 @@ use meridian_core::base::codec::Encode;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{Dot, NodeId, OriginId, ShardId};
-use meridian_core::coordinator::{Copies, Placement};
+use meridian_core::cluster::coordinator::{Copies, Placement};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Members, Node, Now, Output, Reply, Turn};
 use meridian_core::store::storage::{MemStorage, Space};

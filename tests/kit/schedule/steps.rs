@@ -9,7 +9,7 @@ use meridian_core::base::id::{Dot, NodeId, RequestId, ShardId};
 use meridian_core::base::name::Key;
 use meridian_core::causal::cell::Head;
 use meridian_core::causal::context::Context;
-use meridian_core::coordinator::{Holders, NextHolders};
+use meridian_core::cluster::coordinator::{Holders, NextHolders};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Operation, Reply, Request};
 use meridian_core::replica::write::{Write, WriteRequest, Written};

@@ -16,8 +16,8 @@ use super::plan::SECOND;
 use meridian_core::base::id::{OriginId, ShardId};
 use meridian_core::base::shard_table::ShardTable;
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::coordinator::Placement;
-use meridian_core::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem, Remedy};
+use meridian_core::cluster::coordinator::Placement;
+use meridian_core::cluster::health::{HealthView, LinkHealth, LinkProblem, NodeHealth, Problem, Remedy};
 use meridian_core::node::Lack;
 use std::collections::VecDeque;
 

@@ -8,7 +8,7 @@ use super::Simulation;
 use super::machine::{Machine, MachineClock, index_of, node_id};
 use super::plan::SECOND;
 use meridian_core::base::id::{RequestId, ShardId};
-use meridian_core::coordinator::{
+use meridian_core::cluster::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, CoordinatorConfig, CoordinatorMessage, Copies,
     Holders, Lineage,
 };

@@ -6,7 +6,7 @@ use crate::faults::Fault;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::base::shard_table::ShardRanges;
-use meridian_core::coordinator::{CoordinatorConfig, Site};
+use meridian_core::cluster::coordinator::{CoordinatorConfig, Site};
 use meridian_core::node::{Config, Role};
 use meridian_core::store::merkle::Seed;
 use rand::RngExt;

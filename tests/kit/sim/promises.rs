@@ -9,7 +9,7 @@ use super::Simulation;
 use super::machine::{Machine, index_of, node_id};
 use super::plan::{FaultKind, SECOND};
 use meridian_core::base::id::{Dot, NodeId, RequestId, ShardId};
-use meridian_core::coordinator::{ClusterMap, Lineage};
+use meridian_core::cluster::coordinator::{ClusterMap, Lineage};
 use meridian_core::node::{Condition, Freshness, Input, Level, Wait, Waited};
 use rand::RngExt;
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use super::health::copy_of;
 use super::machine::node_id;
 use meridian_core::base::id::{OriginId, ShardId};
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::node::Lack;
 use meridian_core::replica::{Replica, ReplicaStatus};
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use super::Simulation;
 use super::machine::node_id;
 use super::plan::SECOND;
 use meridian_core::base::id::{Dot, RequestId, ShardId};
-use meridian_core::coordinator::{ClusterMap, Lineage};
+use meridian_core::cluster::coordinator::{ClusterMap, Lineage};
 use meridian_core::node::{Condition, Input, Level, Wait, Waited};
 use rand::RngExt;
 use std::collections::BTreeMap;

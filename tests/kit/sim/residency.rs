@@ -13,7 +13,7 @@ use super::machine::node_id;
 use super::members::node_config;
 use meridian_core::base::id::{OriginId, ShardId};
 use meridian_core::base::logged_path::loggable_path;
-use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Site};
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Site};
 use meridian_core::node::{Input, Node, OpenError};
 use meridian_core::store::storage::{Batch, MemStorage, Space};
 use rand::RngExt;

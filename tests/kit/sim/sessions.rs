@@ -6,7 +6,7 @@ use super::plan::SECOND;
 use super::promises::WAIT_MS_MAX;
 use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::coordinator::{Lineage, Role};
+use meridian_core::cluster::coordinator::{Lineage, Role};
 use meridian_core::node::{Condition, Input, Wait, Waited};
 
 /// The part of a shard that a client has seen.

@@ -16,10 +16,10 @@ use super::readiness::Debts;
 use super::{Event, Simulation, TICK_US};
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::shard_table::ShardTable;
-use meridian_core::bootstrap::{
+use meridian_core::causal::version_vector::VersionVector;
+use meridian_core::cluster::bootstrap::{
     self, Bootstrap, BootstrapConfig, BootstrapStep, Evidence, Hindrance, ReplicaSummary,
 };
-use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::Input;
 use std::collections::BTreeMap;
 use std::mem;

@@ -18,7 +18,7 @@ mod salvaged;
 use crate::base::codec::Encode as _;
 use crate::base::id::{NodeId, OriginId};
 use crate::base::version::FORMAT;
-use crate::coordinator::{ClusterMember, Coordinator, Role, Site, VoterId, VoterState};
+use crate::cluster::coordinator::{ClusterMember, Coordinator, Role, Site, VoterId, VoterState};
 use crate::node::{Config, OpenError};
 use crate::store::rows::{self, ScanLimit};
 use crate::store::storage::{Batch, Overlay, Read, Space, StorageError};

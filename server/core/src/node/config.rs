@@ -3,7 +3,7 @@
 use super::replication::freshness::POLL_MS;
 use crate::base::name::ShardCount;
 use crate::base::planted::Planted;
-use crate::coordinator::{CoordinatorConfig, Role};
+use crate::cluster::coordinator::{CoordinatorConfig, Role};
 use crate::repair::parking::PARKED_BYTES_MAX;
 use crate::store::merkle::Seed;
 use crate::strong::StrongLimits;

@@ -4,10 +4,10 @@ use super::{AtomicBatch, Freshness, HomeState, Members, Reply, Request, Wait, Wa
 use crate::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use crate::base::placement_name::PlacementName;
 use crate::causal::delta::Delta;
-use crate::coordinator::{ClusterCommand, ClusterError, ClusterMap};
+use crate::cluster::coordinator::{ClusterCommand, ClusterError, ClusterMap};
+use crate::cluster::room::Room;
 use crate::message::Message;
 use crate::publication::Publication;
-use crate::room::Room;
 use crate::store::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::collections::BTreeSet;

@@ -4,7 +4,7 @@ use super::Config;
 use crate::base::expiry::ClusterTime;
 use crate::base::id::{OriginId, ShardId};
 use crate::base::shard_table::ShardRanges;
-use crate::coordinator::Coordinator;
+use crate::cluster::coordinator::Coordinator;
 use crate::replica::StoredReplica;
 use crate::replica::delta_log::{self, LogRanges};
 use crate::store::rows::{self, LogRange, StoredStatus};

@@ -3,7 +3,7 @@
 use super::request::Revision;
 use super::rows::{Area, TOTALS, Totals};
 use crate::base::codec::Encode;
-use crate::round::{Round, RowChange};
+use crate::cluster::round::{Round, RowChange};
 use crate::store::storage::{Batch, Overlay, StorageError};
 use alloc::vec::Vec;
 

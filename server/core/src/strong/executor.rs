@@ -13,8 +13,8 @@ use super::store::{Halt, QueueHeads, Store};
 use super::waiters::{LeaderCall, ReplyAddress, Waiters};
 use super::wire::Verdict;
 use crate::base::codec::Encode;
-use crate::room::Room;
-use crate::round::Round;
+use crate::cluster::room::Room;
+use crate::cluster::round::Round;
 use crate::store::storage::StorageError;
 use alloc::vec::Vec;
 

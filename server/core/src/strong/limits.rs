@@ -1,7 +1,7 @@
 //! The limits of the store, and the circumstances of a round.
 
 use crate::base::planted::Planted;
-use crate::room::Room;
+use crate::cluster::room::Room;
 use core::ops::RangeInclusive;
 
 /// The limits of the store. Those of the leader count.

@@ -3,7 +3,7 @@
 use super::request::{LEASE_TTL_MS, StrongEntry};
 use super::rows::{self, Area, LeaseRow};
 use crate::base::codec::Encode;
-use crate::round::RowChange;
+use crate::cluster::round::RowChange;
 use crate::store::storage::StorageError;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;

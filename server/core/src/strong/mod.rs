@@ -2,8 +2,8 @@
 //!
 //! The store is plain rows, of which each data node has a copy. Any node takes a call and forwards
 //! it to the coordinator's leader. The leader runs all calls that have come against its copy, and
-//! proposes the changed rows as one [round](crate::round). When the voters have committed it, the
-//! leader answers, and sends the round to all data nodes.
+//! proposes the changed rows as one [round](crate::cluster::round). When the voters have committed
+//! it, the leader answers, and sends the round to all data nodes.
 //!
 //! - `request`, `encoding`, `limits`: calls and answers; `wire`: the messages;
 //! - `rows`, `copy`: a copy on disk, and reads of it; `mending`, `own_copy`: its changes;
@@ -37,8 +37,8 @@ pub mod reencode;
 
 use crate::base::id::{NodeId, OriginId, RequestId};
 use crate::base::planted::Planted;
-use crate::coordinator::{ClusterError, Coordinator, CopyFacts, Lineage, StoreRecovery};
-use crate::room::Room;
+use crate::cluster::coordinator::{ClusterError, Coordinator, CopyFacts, Lineage, StoreRecovery};
+use crate::cluster::room::Room;
 use crate::store::storage::{Batch, Disk, Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;

@@ -5,8 +5,8 @@ use super::answers::StoredAnswer;
 use super::request::StrongEntry;
 use super::rows::{Header, LeaseRow, Totals};
 use crate::base::codec::{DecodeError, Encode, Reader};
-use crate::coordinator::AcceptedRound;
-use crate::round::Round;
+use crate::cluster::coordinator::AcceptedRound;
+use crate::cluster::round::Round;
 use alloc::vec::Vec;
 
 /// A kind of row.

@@ -19,7 +19,7 @@ use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::SEQ_MAX;
 use crate::base::idempotency::IdempotencyKey;
 use crate::base::name::{Bucket, Key};
-use crate::coordinator::Lineage;
+use crate::cluster::coordinator::Lineage;
 use crate::store::rows::{META_STRONG, META_STRONG_HEADER, open_row, seal};
 use crate::store::storage::{Batch, Read, Space, StorageError, Visit};
 use alloc::vec::Vec;

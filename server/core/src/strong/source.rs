@@ -5,7 +5,7 @@ use super::request::Revision;
 use super::rows::{self, Header};
 use super::wire::{CopyPart, StrongContent};
 use crate::base::id::NodeId;
-use crate::round::RowChange;
+use crate::cluster::round::RowChange;
 use crate::store::storage::{Batch, Disk, Overlay, Snapshot, StorageError};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;

@@ -5,7 +5,7 @@ use super::request::{KeyAction, KeyOperation, LeaseId, StrongCall, StrongRequest
 use super::rows;
 use super::wire::CallAttempt;
 use crate::base::id::{NodeId, OriginId};
-use crate::round::RowChange;
+use crate::cluster::round::RowChange;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;

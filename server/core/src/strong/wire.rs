@@ -4,9 +4,9 @@ use super::request::{LeaseId, Revision, StrongAnswer, StrongCall};
 use super::rows::{number, put_numbers};
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::{OriginId, RequestId};
-use crate::coordinator::Lineage;
-use crate::room::Room;
-use crate::round::{Round, RowChange};
+use crate::cluster::coordinator::Lineage;
+use crate::cluster::room::Room;
+use crate::cluster::round::{Round, RowChange};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 

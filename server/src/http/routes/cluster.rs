@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use meridian_api::error::Code;
 use meridian_api::leaders::{AUTO, REGION};
 use meridian_api::{input, strong};
-use meridian_core::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX, QueueRegion};
+use meridian_core::cluster::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX, QueueRegion};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

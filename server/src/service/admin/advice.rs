@@ -9,8 +9,8 @@ use crate::peers::StatusDetails;
 use meridian_api::cluster::{Member, NodeStatus};
 use meridian_core::base::id::NodeId;
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::coordinator::ClusterError;
-use meridian_core::health::{LinkProblem, NodeProblem, Problem, Remedy};
+use meridian_core::cluster::coordinator::ClusterError;
+use meridian_core::cluster::health::{LinkProblem, NodeProblem, Problem, Remedy};
 
 const HOUR_S: i64 = 60 * 60;
 const DAY_S: i64 = 24 * HOUR_S;

@@ -9,7 +9,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::{Convergence, Replica, Shard};
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::ShardCount;
-use meridian_core::coordinator::ClusterMap;
+use meridian_core::cluster::coordinator::ClusterMap;
 use std::collections::BTreeMap;
 
 impl Service {

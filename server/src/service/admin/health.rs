@@ -8,7 +8,7 @@ use meridian_api::cluster::{Link, Member};
 use meridian_core::base::id::NodeId;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::planted::Planted;
-use meridian_core::health::{HealthView, LinkHealth, NodeHealth, Problem, Standing};
+use meridian_core::cluster::health::{HealthView, LinkHealth, NodeHealth, Problem, Standing};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;

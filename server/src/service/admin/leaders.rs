@@ -9,7 +9,7 @@ use meridian_api::cluster::MembersChange;
 use meridian_api::error::Code;
 use meridian_api::leaders::{Leaders, REGION};
 use meridian_core::base::id::NodeId;
-use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, LeaderEntry};
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterMap, ClusterMember, LeaderEntry};
 use meridian_core::node::Role;
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 use crate::disk::data_dir::DAMAGED_DBS_MAX;
 use crate::peers::StatusDetails;
 use meridian_core::causal::version_vector::ORIGINS_MAX;
-use meridian_core::coordinator::MEMBERS_MAX;
+use meridian_core::cluster::coordinator::MEMBERS_MAX;
 
 /// Returns a warning from three quarters of the members on.
 pub(super) fn of_members(members: usize) -> Option<String> {

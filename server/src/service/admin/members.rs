@@ -10,8 +10,8 @@ use futures_util::FutureExt as _;
 use meridian_api::cluster::{MembersChange, NodeStatus};
 use meridian_api::error::Code;
 use meridian_core::base::id::NodeId;
-use meridian_core::bootstrap::Hindrance;
-use meridian_core::coordinator::{ClusterCommand, ClusterError, ClusterMap};
+use meridian_core::cluster::bootstrap::Hindrance;
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use meridian_core::node::{Input, Role};
 use std::sync::Arc;
 

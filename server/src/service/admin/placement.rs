@@ -13,7 +13,7 @@ use meridian_api::cluster::{Failures, Member, MembersChange, PlannedNode, ShardP
 use meridian_api::error::Code;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders};
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterMap, ClusterMember, Copies, Holders};
 use meridian_core::node::Role;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -359,7 +359,7 @@ fn nearest_region(
 mod tests {
     use super::*;
     use meridian_core::base::id::OriginId;
-    use meridian_core::coordinator::{Lineage, NextHolders, Placement, Site, VoterId};
+    use meridian_core::cluster::coordinator::{Lineage, NextHolders, Placement, Site, VoterId};
     use serde_json::json;
     use uuid::Uuid;
 
@@ -394,7 +394,7 @@ mod tests {
             placements: [].into(),
             replaces: [].into(),
             leaders: Vec::new(),
-            queues: meridian_core::coordinator::QueueRules::default(),
+            queues: meridian_core::cluster::coordinator::QueueRules::default(),
             removed_ms: 0,
             departed: [].into(),
             placement: Some(Placement {

@@ -9,7 +9,7 @@ use crate::service::state::Service;
 use meridian_api::cluster::MembersChange;
 use meridian_api::error::Code;
 use meridian_api::queues::QueueDatabases;
-use meridian_core::coordinator::{ClusterCommand, ClusterMap, QueueRegion, QueueRules};
+use meridian_core::cluster::coordinator::{ClusterCommand, ClusterMap, QueueRegion, QueueRules};
 use meridian_core::node::{Level, Waited};
 
 impl Service {

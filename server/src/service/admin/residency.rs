@@ -9,7 +9,7 @@ use meridian_api::cluster::Role;
 use meridian_api::placements::{self, Placements};
 use meridian_core::base::id::NodeId;
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::coordinator::{ClusterError, Placement};
+use meridian_core::cluster::coordinator::{ClusterError, Placement};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

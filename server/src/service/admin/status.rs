@@ -15,7 +15,7 @@ use meridian_api::placements;
 use meridian_api::queues::QueueDatabases;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::version::FORMAT;
-use meridian_core::coordinator::Placement;
+use meridian_core::cluster::coordinator::Placement;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

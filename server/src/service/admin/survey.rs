@@ -9,7 +9,7 @@ use meridian_api::cluster::Member;
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::base::name::ShardCount;
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::coordinator::{ClusterMap, Placement};
+use meridian_core::cluster::coordinator::{ClusterMap, Placement};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

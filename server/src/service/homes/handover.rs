@@ -5,7 +5,7 @@ use crate::service::state::Service;
 use futures_util::future::join_all;
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::causal::version_vector::VersionVector;
-use meridian_core::homes::{Fitness, HomeRanking, ReachedNode, Takeover};
+use meridian_core::cluster::homes::{Fitness, HomeRanking, ReachedNode, Takeover};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;

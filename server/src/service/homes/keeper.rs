@@ -15,7 +15,7 @@ use crate::service::local;
 use crate::service::state::Service;
 use futures_util::future::join;
 use meridian_core::base::id::{NodeId, ShardId};
-use meridian_core::homes::{Fitness, HomeRanking, HomeView, Takeover};
+use meridian_core::cluster::homes::{Fitness, HomeRanking, HomeView, Takeover};
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::Ordering;

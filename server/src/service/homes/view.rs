@@ -4,7 +4,7 @@
 
 use super::popped::PoppedReplies;
 use arc_swap::ArcSwap;
-use meridian_core::homes::{Fitness, HomeView};
+use meridian_core::cluster::homes::{Fitness, HomeView};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 /// The present views.

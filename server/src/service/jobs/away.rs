@@ -16,7 +16,7 @@ use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::base::name::Bucket;
-use meridian_core::homes::{HomeScope, ReachedNode, holders};
+use meridian_core::cluster::homes::{HomeScope, ReachedNode, holders};
 use meridian_redis::division::Divider;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;

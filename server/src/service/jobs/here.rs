@@ -16,7 +16,7 @@ use meridian_api::error::Code;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::ShardCount;
-use meridian_core::homes::ReachedNode;
+use meridian_core::cluster::homes::ReachedNode;
 use meridian_core::types::{Failure, Refusal};
 use meridian_redis::job::{Job, Next, Run, Unit};
 use meridian_redis::store::{ReadReplica, Store, Writer};

@@ -15,7 +15,7 @@ use crate::service::state::Service;
 use crate::service::watch::recent::{Subscription, is_selected};
 use futures_util::{StreamExt as _, stream};
 use meridian_api::error::Code;
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::query::feed::Selection;
 use meridian_core::query::listing::{Position, Query};
 use meridian_core::strong::{EntryChange, EntryChanges, ListedEntry, Revision, StrongError};

@@ -1,7 +1,7 @@
 //! The newest changes of strong keys, decoded once for all watchers. A watcher is woken only by
 //! changes of its own keys.
 
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::query::feed::Selection;
 use meridian_core::strong::{EntryChange, EntryChanges, Revision};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

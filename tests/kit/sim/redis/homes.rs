@@ -14,7 +14,7 @@ use super::{Simulation, command_in, node_id};
 use crate::faults::Fault;
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::Bucket;
-use meridian_core::coordinator::{ClusterCommand, Lineage, QueueRegion};
+use meridian_core::cluster::coordinator::{ClusterCommand, Lineage, QueueRegion};
 use meridian_core::node::{HomeState, Input, Output, Tenure};
 use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;

@@ -1,7 +1,7 @@
 //! The record of all strong requests, with each attempt and its answer.
 
 use meridian_core::base::id::RequestId;
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::strong::{Revision, StrongAnswer, StrongCall, StrongError};
 use std::collections::BTreeMap;
 use std::fmt;

@@ -11,7 +11,7 @@ use crate::sim::plan::SECOND;
 use meridian_core::base::id::RequestId;
 use meridian_core::base::idempotency::IdempotencyKey;
 use meridian_core::base::name::{Bucket, ContentType, Key};
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::node::Input;
 use meridian_core::query::listing::Query;
 use meridian_core::strong::{

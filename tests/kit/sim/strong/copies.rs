@@ -5,7 +5,7 @@ use super::ledger::Ledger;
 use super::model::Entries;
 use crate::sim::Simulation;
 use meridian_core::base::id::RequestId;
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::node::{Input, Output, Turn};
 use meridian_core::store::storage::{Read, Space, StorageError};
 use meridian_core::strong::{EntryChanges, Revision, StrongAnswer, StrongCopy};

@@ -12,7 +12,7 @@ use super::clients::{lock_of, lost_us};
 use super::ledger::Ledger;
 use super::revisions::EndedLeases;
 use meridian_core::base::name::Key;
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::strong::{KeyAction, LeaseId, Precondition, Revision, StrongReply, StrongRequest};
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ use crate::sim::Simulation;
 use crate::sim::machine::{index_of, node_id};
 use crate::sim::members::STEADY_MS;
 use crate::sim::plan::{Plan, SECOND};
-use meridian_core::coordinator::{ClusterCommand, LeaderEntry};
+use meridian_core::cluster::coordinator::{ClusterCommand, LeaderEntry};
 use meridian_core::node::Input;
 use meridian_core::strong::StrongError;
 use rand::RngExt;

@@ -1,7 +1,7 @@
 //! The revisions of one lineage, as the first durable copy has shown each of them.
 
 use super::model::{Edits, Entries};
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::strong::{EntryChanges, Revision};
 use std::rc::Rc;
 

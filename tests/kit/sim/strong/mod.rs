@@ -27,7 +27,7 @@ use calls::Calls;
 use clients::StrongClient;
 use copies::ObservedCopy;
 use ledger::Ledger;
-use meridian_core::coordinator::{Ballot, BallotContent, CoordinatorMessage, Lineage};
+use meridian_core::cluster::coordinator::{Ballot, BallotContent, CoordinatorMessage, Lineage};
 use meridian_core::message::Message;
 use meridian_core::strong::StrongContent;
 use plan::StrongPlan;

@@ -10,7 +10,7 @@ use super::calls::{CallEnd, RecordedCall};
 use super::ledger::Ledger;
 use super::model::{self, Edits};
 use super::plan::StrongPlan;
-use meridian_core::coordinator::Lineage;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::strong::{LeaseId, Precondition, Revision, StrongError, StrongReply, StrongRequest};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,7 +9,7 @@ use super::ledger::Ledger;
 use crate::sim::Simulation;
 use crate::sim::plan::{Plan, SECOND};
 use meridian_core::base::id::RequestId;
-use meridian_core::coordinator::{ClusterCommand, Lineage};
+use meridian_core::cluster::coordinator::{ClusterCommand, Lineage};
 use meridian_core::node::Input;
 use meridian_core::strong::{KeyAction, Precondition, StrongCall, StrongCopy, StrongError, StrongRequest};
 use rand::RngExt;

@@ -17,7 +17,7 @@ use super::condition::Waited;
 use super::level::Level;
 use crate::base::id::{NodeId, ShardId};
 use crate::base::planted::{Bug, Planted};
-use crate::coordinator::Coordinator;
+use crate::cluster::coordinator::Coordinator;
 use crate::node::Node;
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polled_peer::PolledPeer;

@@ -4,7 +4,7 @@
 
 use crate::base::id::{NodeId, ShardId};
 use crate::base::shard_table::ShardRanges;
-use crate::coordinator::{ClusterMap, Holders, NamedPlacements, Placement, QueueRules, holders_of};
+use crate::cluster::coordinator::{ClusterMap, Holders, NamedPlacements, Placement, QueueRules, holders_of};
 use crate::node::{Node, Role};
 use alloc::collections::BTreeMap;
 use alloc::string::String;

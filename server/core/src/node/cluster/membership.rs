@@ -6,7 +6,7 @@ use crate::base::expiry::ClusterTime;
 use crate::base::id::{NodeId, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::planted::{Bug, Planted};
-use crate::coordinator::{ClusterMap, Coordinator, Holders, Lineage};
+use crate::cluster::coordinator::{ClusterMap, Coordinator, Holders, Lineage};
 use crate::message::Message;
 use crate::node::{Config, Members, Role};
 use crate::store::rows::{self, Strangers};

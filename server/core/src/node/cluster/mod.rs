@@ -13,7 +13,7 @@ pub(super) mod version;
 
 use super::{Members, Node, Output};
 use crate::base::id::NodeId;
-use crate::coordinator::{ClusterMap, Coordinator, Obstacle};
+use crate::cluster::coordinator::{ClusterMap, Coordinator, Obstacle};
 use crate::message::Message;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -37,7 +37,7 @@ impl Node {
 
     /// True once this run has come to a cluster that lists this data node with another disk. The
     /// shell must record that before it writes the turn's batch, and refuse clients until a
-    /// [bootstrap](crate::bootstrap) has ended.
+    /// [bootstrap](crate::cluster::bootstrap) has ended.
     pub fn has_lost_disk(&self) -> bool {
         self.membership.coordinator().is_some_and(Coordinator::has_lost_disk)
     }

@@ -12,7 +12,7 @@
 
 use super::membership::Membership;
 use crate::base::id::{NodeId, ShardId};
-use crate::coordinator::Coordinator;
+use crate::cluster::coordinator::Coordinator;
 use crate::node::clients::completeness::Completeness;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;

@@ -6,7 +6,7 @@
 use crate::base::id::OriginId;
 use crate::base::placement_name::PlacementName;
 use crate::base::shard_table::ShardRanges;
-use crate::coordinator::Coordinator;
+use crate::cluster::coordinator::Coordinator;
 use crate::node::shard::{JobQueue, Shard, Shards};
 use crate::node::{Config, OpenError, Turn, stored};
 use crate::replica::{Replica, ReplicaConfig, StoredReplica};

@@ -1,7 +1,7 @@
 //! The place of this node in its cluster, for the health of the cluster.
 
 use crate::base::id::ShardId;
-use crate::health::{self, Standing};
+use crate::cluster::health::{self, Standing};
 use crate::node::shard::Job;
 use crate::node::{Node, Role};
 

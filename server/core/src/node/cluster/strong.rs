@@ -1,7 +1,7 @@
 //! The node's side of the strong store: its inputs, and its share of the turn.
 
 use crate::base::id::RequestId;
-use crate::coordinator::Coordinator;
+use crate::cluster::coordinator::Coordinator;
 use crate::message::Message;
 use crate::node::{Node, Output, Step};
 use crate::store::storage::StorageError;

@@ -13,7 +13,7 @@
 use crate::base::id::{NodeId, OriginId};
 use crate::base::name::ShardCount;
 use crate::base::version::{FORMAT, FORMAT_OLDEST, FORMAT_PREVIOUS, KeyRule, Version, VersionNotice};
-use crate::coordinator::ClusterMap;
+use crate::cluster::coordinator::ClusterMap;
 use crate::node::{Config, OpenError, Role};
 use crate::store::rows;
 use crate::store::storage::{Batch, Read};

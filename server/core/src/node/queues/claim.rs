@@ -10,10 +10,10 @@ use super::express::Express;
 use super::promiser::PROMISE_MS;
 use super::tenure::Tenure;
 use crate::base::id::NodeId;
-use crate::coordinator::QueueMajority;
+use crate::cluster::coordinator::QueueMajority;
+use crate::cluster::room::Room;
 use crate::node::clients::level::Level;
 use crate::promise::PromiseRequest;
-use crate::room::Room;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// Time after a request for which a home relies on the promises, in milliseconds. A candidate gives

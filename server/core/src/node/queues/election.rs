@@ -12,9 +12,9 @@ use super::promiser::{PROMISE_MS, Promiser};
 use super::tenure::{HomeState, Tenure};
 use crate::base::id::{NodeId, OriginId};
 use crate::base::planted::Bug;
+use crate::cluster::room::Room;
 use crate::node::Output;
 use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
-use crate::room::Room;
 use alloc::vec::Vec;
 
 /// Time after a client's request for which a home is wanted, in milliseconds.

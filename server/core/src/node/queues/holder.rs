@@ -3,12 +3,12 @@
 use super::claim::{Claim, are_majorities};
 use crate::base::id::{NodeId, ShardId};
 use crate::base::planted::{Bug, Planted};
-use crate::coordinator::QueueMajority;
+use crate::cluster::coordinator::QueueMajority;
+use crate::cluster::room::Room;
 use crate::message::Message;
 use crate::node::cluster::membership::Membership;
 use crate::node::{Members, Output};
 use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
-use crate::room::Room;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -7,7 +7,7 @@
 //! 4. The deltas of a [unit](super::clients::unit) are applied together everywhere.
 //!
 //! So a home has every write that an earlier one has confirmed. All state is in memory. An
-//! operator chooses [the majority](crate::coordinator::QueueMajority).
+//! operator chooses [the majority](crate::cluster::coordinator::QueueMajority).
 
 pub(super) mod tenure;
 mod promiser;
@@ -24,10 +24,10 @@ use crate::base::id::{Dot, NodeId, OriginId, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::planted::{Bug, Planted};
 use crate::causal::version_vector::VersionVector;
-use crate::coordinator::{ClusterCommand, QueueRules};
-use crate::health::SLOW_MEMORY_MS;
+use crate::cluster::coordinator::{ClusterCommand, QueueRules};
+use crate::cluster::health::SLOW_MEMORY_MS;
+use crate::cluster::room::Room;
 use crate::promise::PromiseMessage;
-use crate::room::Room;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use claim::{HomeWait, TENURE_MS};

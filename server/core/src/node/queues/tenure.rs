@@ -1,7 +1,7 @@
 //! The home of a shard, as the shell sees it.
 
 use crate::base::id::NodeId;
-use crate::room::Room;
+use crate::cluster::room::Room;
 
 /// The knowledge of a node about the home of a shard's queue databases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use super::polled_peer::PolledPeer;
 use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::planted::Bug;
 use crate::causal::version_vector::VersionVector;
-use crate::coordinator::Coordinator;
+use crate::cluster::coordinator::Coordinator;
 use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
 use crate::node::cluster::cluster_time::disagreement_ms;
 use crate::node::cluster::membership::Membership;

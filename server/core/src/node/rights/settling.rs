@@ -12,7 +12,7 @@ use crate::base::expiry::ClusterTime;
 use crate::base::id::{NodeId, ShardId};
 use crate::base::planted::{Bug, Planted};
 use crate::base::shard_table::ShardRanges;
-use crate::coordinator::{ClusterMap, Lineage, Role, VoterId};
+use crate::cluster::coordinator::{ClusterMap, Lineage, Role, VoterId};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::store::rows::{self, KeyRef};

@@ -6,12 +6,12 @@
 
 use crate::base::id::ShardId;
 use crate::causal::version_vector::VersionVector;
+use crate::cluster::room::Room;
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{Shard, Shards};
 use crate::node::{Config, Node, Step};
 use crate::replica::Draft;
 use crate::replica::delta_log::{self, Cut};
-use crate::room::Room;
 use crate::store::storage::StorageError;
 use alloc::vec::Vec;
 

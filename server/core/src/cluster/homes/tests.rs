@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::id::{NodeId, OriginId};
 use crate::base::name::ShardCount;
-use crate::coordinator::{
+use crate::cluster::coordinator::{
     ClusterMap, ClusterMember, Copies, Holders, LeaderEntry, Lineage, Placement, Role, Site, VoterId,
 };
 use alloc::collections::BTreeSet;

@@ -9,7 +9,7 @@ use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::{NodeId, OriginId, SEQ_MAX, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::placement_name::{PLACEMENT_SHARDS, PlacementName};
-use crate::round::Round;
+use crate::cluster::round::Round;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -6,7 +6,7 @@ use super::fitness::{Fitness, ReachedNode};
 use super::view::HomeView;
 use crate::base::id::{NodeId, ShardId};
 use crate::base::name::ShardCount;
-use crate::coordinator::{ClusterMap, Role};
+use crate::cluster::coordinator::{ClusterMap, Role};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;

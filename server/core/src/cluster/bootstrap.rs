@@ -17,7 +17,7 @@ use crate::base::name::ShardCount;
 use crate::base::planted::{Bug, Planted};
 use crate::base::shard_table::ShardTable;
 use crate::causal::version_vector::VersionVector;
-use crate::coordinator::{ClusterMap, Lineage, Role};
+use crate::cluster::coordinator::{ClusterMap, Lineage, Role};
 use crate::replica::Replica;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

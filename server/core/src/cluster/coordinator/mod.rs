@@ -48,7 +48,7 @@ use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::ClusterTime;
 use crate::base::id::{NodeId, OriginId, RequestId, ShardId};
 use crate::base::planted::{Bug, Planted};
-use crate::round::Round;
+use crate::cluster::round::Round;
 use crate::store::rows;
 use crate::store::storage::{Batch, Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use super::member::{ClusterMember, VoterId};
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::NodeId;
 use crate::base::name::ShardCount;
-use crate::round::Round;
+use crate::cluster::round::Round;
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

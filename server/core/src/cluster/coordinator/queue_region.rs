@@ -74,7 +74,7 @@ mod tests {
     use super::*;
     use crate::base::id::OriginId;
     use crate::base::name::ShardCount;
-    use crate::coordinator::{
+    use crate::cluster::coordinator::{
         ClusterMember, Copies, Holders, Lineage, Placement, QueueMajority, Role, Site, VoterId,
     };
 

@@ -13,7 +13,7 @@ use super::{Coordinator, VoterId, encoding};
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::NodeId;
 use crate::base::planted::Bug;
-use crate::round::Round;
+use crate::cluster::round::Round;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -11,7 +11,7 @@ use crate::base::id::NodeId;
 use crate::base::name::ShardCount;
 use crate::base::placement_name::PlacementName;
 use crate::base::planted::{Bug, Planted};
-use crate::coordinator::{ClusterMap, Holders, Placement};
+use crate::cluster::coordinator::{ClusterMap, Holders, Placement};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
