@@ -3,8 +3,8 @@
 use crate::strong::{Nodes, config};
 use meridian_core::base::id::{NodeId, OriginId, ShardId};
 use meridian_core::message::Message;
+use meridian_core::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::node::{Input, Lack, Node};
-use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::strong::StrongLimits;
 
 /// The node that has started.

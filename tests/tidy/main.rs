@@ -147,7 +147,7 @@ fn relative_links_in_the_docs_resolve() {
 
 #[test]
 fn the_table_of_messages_is_complete() {
-    let code = "server/core/src/message.rs";
+    let code = "server/core/src/message/mod.rs";
     check(&[PathBuf::from(code)], |_, text| table_differs(text));
     check(&[PathBuf::from("docs/protocol.md")], |_, text| page_differs(text, &read(code)));
 }

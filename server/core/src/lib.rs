@@ -27,11 +27,7 @@ pub mod cluster;
 pub mod strong;
 
 // -- the node -------------------------------------------------------------------------------------
-pub mod publication;
-pub mod promise;
-pub mod rights_request;
 pub mod message;
-pub mod report_stream;
 pub mod node;
 
 // -- data of an earlier release -------------------------------------------------------------------

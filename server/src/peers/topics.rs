@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::{Dot, NodeId, OriginId};
 use meridian_core::message::Message;
-use meridian_core::publication::ChannelMessage;
+use meridian_core::message::publication::ChannelMessage;
 use quinn::{Connection, RecvStream, SendStream};
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -5,7 +5,7 @@ use super::{Target, samples, strong};
 use meridian_core::base::codec::Encode as _;
 use meridian_core::causal::delta::FOOTPRINT_PER_BYTE_MAX;
 use meridian_core::message::Message;
-use meridian_core::report_stream::ReportStream;
+use meridian_core::message::report_stream::ReportStream;
 use std::sync::LazyLock;
 
 const FRESH: u8 = 1;

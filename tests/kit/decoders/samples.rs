@@ -25,13 +25,13 @@ use meridian_core::cluster::coordinator::{
     LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueMajority, QueueRegion, QueueRules,
     Role, Site, VoterId, VoterState,
 };
+use meridian_core::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
+use meridian_core::message::publication::{ChannelMessage, Publication};
+use meridian_core::message::rights_request::{RightsNeed, RightsRequest};
 use meridian_core::message::{Message, PollId, PollScope, RepairRequestId, ReplicaReport, Report};
-use meridian_core::promise::{PromiseContent, PromiseMessage, PromiseRequest};
-use meridian_core::publication::{ChannelMessage, Publication};
 use meridian_core::query::inspect;
 use meridian_core::repair::{CanonicalRow, Leaves, RepairRefusal, RepairRequest, RepairResponse, RowKey};
 use meridian_core::replica::delta_log::Rest;
-use meridian_core::rights_request::{RightsNeed, RightsRequest};
 use meridian_core::store::merkle::FANOUT;
 use meridian_core::store::storage::Space;
 use meridian_core::types::bounded;

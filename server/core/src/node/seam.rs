@@ -7,7 +7,7 @@ use crate::causal::delta::Delta;
 use crate::cluster::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::cluster::room::Room;
 use crate::message::Message;
-use crate::publication::Publication;
+use crate::message::publication::Publication;
 use crate::store::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::collections::BTreeSet;

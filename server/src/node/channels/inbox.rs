@@ -1,6 +1,6 @@
 //! The publications that wait for one subscriber.
 
-use meridian_core::publication::Publication;
+use meridian_core::message::publication::Publication;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -14,7 +14,7 @@ use changes::Untold;
 use inbox::SharedPublication;
 pub use inbox::{Delivery, SubscriberInbox};
 use meridian_core::base::id::{Dot, NodeId};
-use meridian_core::publication::Publication;
+use meridian_core::message::publication::Publication;
 use missed::{Arrivals, PublishedChannels};
 pub use missed::{LastArrival, LaterChannels};
 use shapes::ChannelShapes;

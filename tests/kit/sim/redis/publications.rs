@@ -4,8 +4,8 @@
 use super::super::Simulation;
 use super::super::machine::node_id;
 use meridian_core::base::id::{Dot, OriginId, ShardId};
+use meridian_core::message::publication::Publication;
 use meridian_core::node::HOLD_MS;
-use meridian_core::publication::Publication;
 use std::collections::BTreeMap;
 
 /// Time for which a message must wait for its write, less a margin for the drift of clocks.

@@ -17,10 +17,10 @@
 use crate::base::id::{Dot, NodeId, OriginId, ShardId};
 use crate::base::planted::{Bug, Planted};
 use crate::message::Message;
+use crate::message::publication::{ChannelMessage, Prerequisites, Publication};
 use crate::node::cluster::membership::Membership;
 use crate::node::shard::{Shard, Shards};
 use crate::node::{Node, Now, Output};
-use crate::publication::{ChannelMessage, Prerequisites, Publication};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;

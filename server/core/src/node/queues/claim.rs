@@ -12,8 +12,8 @@ use super::tenure::Tenure;
 use crate::base::id::NodeId;
 use crate::cluster::coordinator::QueueMajority;
 use crate::cluster::room::Room;
+use crate::message::promise::PromiseRequest;
 use crate::node::clients::level::Level;
-use crate::promise::PromiseRequest;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// Time after a request for which a home relies on the promises, in milliseconds. A candidate gives

@@ -13,8 +13,8 @@ use super::tenure::{HomeState, Tenure};
 use crate::base::id::{NodeId, OriginId};
 use crate::base::planted::Bug;
 use crate::cluster::room::Room;
+use crate::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use crate::node::Output;
-use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use alloc::vec::Vec;
 
 /// Time after a client's request for which a home is wanted, in milliseconds.

@@ -6,9 +6,9 @@ use crate::base::planted::{Bug, Planted};
 use crate::cluster::coordinator::QueueMajority;
 use crate::cluster::room::Room;
 use crate::message::Message;
+use crate::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use crate::node::cluster::membership::Membership;
 use crate::node::{Members, Output};
-use crate::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 

@@ -27,7 +27,7 @@ use crate::causal::version_vector::VersionVector;
 use crate::cluster::coordinator::{ClusterCommand, QueueRules};
 use crate::cluster::health::SLOW_MEMORY_MS;
 use crate::cluster::room::Room;
-use crate::promise::PromiseMessage;
+use crate::message::promise::PromiseMessage;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use claim::{HomeWait, TENURE_MS};

@@ -7,7 +7,7 @@
 
 use crate::base::id::NodeId;
 use crate::base::planted::{Bug, Planted};
-use crate::promise::PromiseRequest;
+use crate::message::promise::PromiseRequest;
 
 /// Time for which a promise binds, in milliseconds.
 pub(super) const PROMISE_MS: u64 = 3_000;

@@ -6,8 +6,8 @@
 use crate::base::expiry::ClusterTime;
 use crate::base::id::NodeId;
 use crate::base::name::{Bucket, Key};
+use crate::message::rights_request::{RightsNeed, RightsRequest};
 use crate::node::cluster::membership::Membership;
-use crate::rights_request::{RightsNeed, RightsRequest};
 use crate::store::rows::KeyRef;
 use crate::types::bounded::{Owners, Rights};
 use alloc::collections::BTreeMap;

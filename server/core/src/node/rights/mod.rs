@@ -12,7 +12,7 @@ use crate::base::id::NodeId;
 use crate::causal::delta::{Change, Delta};
 use crate::cluster::room::Room;
 use crate::message::Message;
-use crate::rights_request::RightsRequest;
+use crate::message::rights_request::RightsRequest;
 use crate::store::rows::KeyRef;
 use crate::store::storage::StorageError;
 use crate::types::bounded::Rights;

@@ -18,6 +18,11 @@
 //! | 13 | `Promise` | a request to be the home of queue databases, its answer, or its end | see the module `promise` |
 //! | 14 | `Rights` | a request for rights to a bounded counter | a `Fresh` with a gift, or none |
 
+pub mod publication;
+pub mod promise;
+pub mod rights_request;
+pub mod report_stream;
+
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::{OriginId, ShardId};
 use crate::base::idempotency::KeyTimes;
@@ -25,11 +30,11 @@ use crate::base::version::VersionNotice;
 use crate::causal::delta::{Delta, decode_deltas, encode_deltas};
 use crate::causal::version_vector::VersionVector;
 use crate::cluster::coordinator::CoordinatorMessage;
-use crate::promise::PromiseMessage;
-use crate::publication::ChannelMessage;
+use crate::message::promise::PromiseMessage;
+use crate::message::publication::ChannelMessage;
+use crate::message::rights_request::RightsRequest;
 use crate::repair::{RepairRequest, RepairResponse};
 use crate::replica::delta_log::Rest;
-use crate::rights_request::RightsRequest;
 use crate::strong::{StrongContent, StrongMessage};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
