@@ -1,8 +1,8 @@
 //! The streams on which data nodes and witnesses announce their [`Presence`], and ask if a peer
 //! acts on it.
 
-use super::frame;
 use super::presence::{Presence, Settlement};
+use super::quic::frame;
 use super::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::codec::Encode as _;

@@ -1,7 +1,7 @@
 //! The configuration of the connections to peers.
 
 use super::call::CallStream;
-use super::congestion::CongestionControl;
+use super::quic::congestion::CongestionControl;
 use crate::identity::Bundle;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::OriginId;

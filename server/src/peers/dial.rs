@@ -3,8 +3,9 @@
 use super::addresses::Target;
 use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
 use super::messages::SendTerms;
+use super::quic::frame;
 use super::table::Link;
-use super::{PeersState, frame, link, trust};
+use super::{PeersState, link, trust};
 use meridian_core::base::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;

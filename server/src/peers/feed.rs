@@ -3,8 +3,9 @@
 //! The node with the subscribers opens two streams on a [`detour`], each with its own id first. On
 //! one it gets the publications. On the other it tells its subscriptions, as it would to a peer.
 
+use super::quic::frame;
 use super::state::PeersState;
-use super::{detour, frame, messages, topics};
+use super::{detour, messages, topics};
 use crate::node::outbox::{Lane, Queues};
 use anyhow::ensure;
 use meridian_core::base::codec::Encode as _;

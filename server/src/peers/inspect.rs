@@ -5,7 +5,7 @@
 //! connections.
 
 use super::PeersState;
-use super::frame::{self, FrameError};
+use super::quic::frame::{self, FrameError};
 use anyhow::Context as _;
 use meridian_core::base::codec::{DecodeError, Encode as _, Reader, put_bytes};
 use meridian_core::base::name::{BUCKET_BYTES_MAX, Bucket, KEY_BYTES_MAX, Key};

@@ -20,10 +20,10 @@
 //! A stream of an unknown kind is refused, and the connection goes on.
 
 use super::call::CallStream;
-use super::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
-use super::frame::{self, FRAME_BYTES_MAX};
 use super::hello::CloseReason;
 use super::messages::{self, SendTerms};
+use super::quic::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
+use super::quic::frame::{self, FRAME_BYTES_MAX};
 use super::vectors::{self, Vectors};
 use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics, trust};
 use crate::node::outbox::{Lane, Queues};

@@ -4,7 +4,7 @@
 //! the samples as JSON.
 
 use super::PeersState;
-use super::frame;
+use super::quic::frame;
 use crate::load::Sample;
 use anyhow::Context as _;
 use quinn::{Connection, RecvStream, SendStream};

@@ -20,17 +20,13 @@ mod announce;
 mod attempts;
 mod call;
 mod claim;
-mod compression;
 mod config;
-mod congestion;
 #[cfg(any(test, fuzzing))]
 mod decoders;
 mod detour;
 mod dial;
-mod endpoint;
-mod faults;
 mod feed;
-pub(crate) mod frame;
+pub(crate) mod quic;
 mod hello;
 mod homes;
 mod inspect;
@@ -42,11 +38,9 @@ mod load;
 mod members;
 mod messages;
 mod outdated;
-mod path;
 mod presence;
 mod requests;
 mod roster;
-mod saturation;
 mod search;
 mod state;
 mod status;
@@ -56,14 +50,14 @@ mod trust;
 pub use call::CallStream;
 pub use claim::NameClaim;
 pub use config::PeerConfig;
-pub use congestion::CongestionControl;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
 pub use dial::NO_ANSWER;
-pub use endpoint::PEER_SILENCE_MAX;
 pub use hello::Build;
 pub use members::{Member, core_role};
 pub use presence::Settlement;
+pub use quic::congestion::CongestionControl;
+pub use quic::endpoint::PEER_SILENCE_MAX;
 pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 pub use vectors::Vectors;
@@ -76,13 +70,13 @@ use crate::node::handle::NodeHandle;
 use crate::node::origin::may_be_run_of;
 use crate::node::outbox::Outbox;
 use anyhow::Context as _;
-use endpoint::HANDSHAKES_MAX;
-use faults::Cuts;
 use hello::{CloseReason, Handshake};
 use members::Members;
 use meridian_core::base::id::{Dot, NodeId};
 use meridian_core::node::Input;
 use presence::HomeSignals;
+use quic::endpoint::HANDSHAKES_MAX;
+use quic::faults::Cuts;
 use quinn::PathStats;
 use ring::rand::{SecureRandom, SystemRandom};
 use state::PeersState;
@@ -135,7 +129,7 @@ impl PeersThread {
 /// # Errors
 /// The address cannot be used.
 pub fn bind(address: SocketAddr) -> anyhow::Result<(UdpSocket, SocketAddr)> {
-    let socket = endpoint::bind(address)?;
+    let socket = quic::endpoint::bind(address)?;
     let address = socket.local_addr()?;
     Ok((socket, address))
 }
@@ -158,7 +152,7 @@ pub fn start(
     let cuts = config.faults.then(Arc::<Cuts>::default);
     let endpoint = {
         let _guard = runtime.enter();
-        endpoint::listen(config.bundle.clone(), socket, config.congestion_control, cuts.clone())?
+        quic::endpoint::listen(config.bundle.clone(), socket, config.congestion_control, cuts.clone())?
     };
     let stored = data_dir.members().context("cannot read the member list")?;
     let members = Members::new(stored, own_entry(&config));

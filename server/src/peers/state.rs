@@ -2,10 +2,10 @@
 
 use super::call::CallStream;
 use super::claim::NameClaim;
-use super::endpoint::PeerEndpoint;
-use super::faults::Cuts;
 use super::hello::Handshake;
 use super::presence::HomeSignals;
+use super::quic::endpoint::PeerEndpoint;
+use super::quic::faults::Cuts;
 use super::table::PeerTable;
 use crate::disk::data_dir::DataDir;
 use crate::metrics::Metrics;

@@ -3,8 +3,8 @@
 
 use super::PeersState;
 use super::claim::NameClaim;
+use super::quic::{frame, saturation};
 use super::table::{PeerStatus, PeerView};
-use super::{frame, saturation};
 use crate::node::clock;
 use anyhow::Context as _;
 use meridian_api::cluster::{Link, NodeStatus};

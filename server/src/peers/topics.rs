@@ -8,7 +8,7 @@
 //! [`LaterChannels`] answer that.
 
 use super::PeersState;
-use super::frame::{self, FRAME_BYTES_MAX};
+use super::quic::frame::{self, FRAME_BYTES_MAX};
 use crate::node::channels::exchange::TopicSender;
 use crate::node::channels::{LastArrival, LaterChannels, TopicChanges};
 use anyhow::Context as _;

@@ -4,8 +4,8 @@
 //! the peer may prove that it has a new one, by signing a value that is unique to the connection.
 //! So a rotation interrupts no request, and a thief of the old key loses the connection.
 
-use super::frame;
 use super::hello::CloseReason;
+use super::quic::frame;
 use crate::identity::Bundle;
 use anyhow::anyhow;
 use meridian_core::base::id::NodeId;

@@ -1,6 +1,6 @@
 //! The answer to a peer that asks for the states of this node's replicas.
 
-use super::frame;
+use super::quic::frame;
 use crate::node::published::{ReplicaSummary, ReplicaTable};
 use meridian_core::base::codec::Encode;
 use meridian_core::base::placement_name::PlacementName;

@@ -12,7 +12,7 @@
 
 use super::frames::PeerCall;
 use super::remote::{ANSWER_TIME_MAX, Attempt, call_frame, decode_frame};
-use crate::peers::frame::reserve_rest;
+use crate::peers::quic::frame::reserve_rest;
 use crate::service::error::ServiceError;
 use crate::service::reply::{JobReply, Served};
 use crate::service::request::CallOptions;

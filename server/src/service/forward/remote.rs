@@ -4,7 +4,8 @@
 use super::frames::PeerCall;
 use super::wire::{self, Wire};
 use crate::net::budget::Share;
-use crate::peers::{CallStream, DataNode, frame};
+use crate::peers::quic::frame;
+use crate::peers::{CallStream, DataNode};
 use crate::service::error::ServiceError;
 use crate::service::reply::{Feed, Served};
 use crate::service::request::CallOptions;

@@ -5,7 +5,8 @@
 //! them, with numbers of four bytes.
 
 use crate::net::backlog::{Backlog, Unsent};
-use crate::peers::{CallStream, frame};
+use crate::peers::CallStream;
+use crate::peers::quic::frame;
 use crate::service::error::ServiceError;
 use crate::service::forward::wire;
 use crate::service::reply::{Feed, FeedEvent};

@@ -1,7 +1,7 @@
 //! Cut links, for demonstrations and tests: a UDP socket that drops every packet to and from chosen
 //! addresses. Used only with `--faults`, which is allowed only on loopback.
 
-use super::members::Member;
+use crate::peers::members::Member;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::BTreeSet;
@@ -13,16 +13,16 @@ use std::task::{Context, Poll};
 
 /// Addresses of peers whose links are cut.
 #[derive(Debug, Default)]
-pub(super) struct Cuts(Mutex<BTreeSet<SocketAddr>>);
+pub(in crate::peers) struct Cuts(Mutex<BTreeSet<SocketAddr>>);
 
 impl Cuts {
     /// Cuts the links to these addresses, and restores all others.
-    pub(super) fn set(&self, addresses: BTreeSet<SocketAddr>) {
+    pub(in crate::peers) fn set(&self, addresses: BTreeSet<SocketAddr>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
     /// Returns the names of those members whose links are cut.
-    pub(super) fn names<'a>(&self, members: impl Iterator<Item = &'a Member>) -> Vec<String> {
+    pub(in crate::peers) fn names<'a>(&self, members: impl Iterator<Item = &'a Member>) -> Vec<String> {
         let cut = members.filter(|member| member.address.parse().is_ok_and(|address| self.has(address)));
         cut.map(|member| member.name.clone()).collect()
     }
@@ -34,9 +34,9 @@ impl Cuts {
 
 /// A UDP socket that drops packets of cut links.
 #[derive(Debug)]
-pub(super) struct CutSocket {
-    pub(super) socket: Arc<dyn AsyncUdpSocket>,
-    pub(super) cuts: Arc<Cuts>,
+pub(in crate::peers) struct CutSocket {
+    pub(in crate::peers) socket: Arc<dyn AsyncUdpSocket>,
+    pub(in crate::peers) cuts: Arc<Cuts>,
 }
 
 impl AsyncUdpSocket for CutSocket {

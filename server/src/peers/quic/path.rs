@@ -16,7 +16,7 @@ const WINDOW_MIN: u64 = 12_000;
 
 /// The estimate. A round ends when a packet that was sent after its start is acknowledged.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PathEstimate {
+pub(in crate::peers) struct PathEstimate {
     /// The round trip without queues.
     round_trip: Option<Duration>,
     /// The shortest round trip in this round.
@@ -29,7 +29,7 @@ pub(super) struct PathEstimate {
 
 impl PathEstimate {
     /// Returns the bytes in flight that fill the path: the bandwidth times the round trip.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(in crate::peers) fn bytes(&self) -> u64 {
         self.bytes
     }
 

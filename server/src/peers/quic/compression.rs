@@ -18,10 +18,10 @@ const LEVEL: i32 = 1;
 const INPUT_BYTES: usize = 16 << 10;
 
 /// The sending end.
-pub(super) struct Compressor(CCtx<'static>);
+pub(in crate::peers) struct Compressor(CCtx<'static>);
 
 /// The receiving end. It produces only as many bytes as are read from it.
-pub(super) struct Decompressor<R> {
+pub(in crate::peers) struct Decompressor<R> {
     stream: R,
     context: DCtx<'static>,
     /// Compressed bytes, of which those in `taken..filled` are not decompressed yet.
@@ -33,7 +33,7 @@ pub(super) struct Decompressor<R> {
 }
 
 impl Compressor {
-    pub(super) fn new() -> io::Result<Compressor> {
+    pub(in crate::peers) fn new() -> io::Result<Compressor> {
         let mut context = CCtx::try_create().ok_or(io::ErrorKind::OutOfMemory)?;
         context.set_parameter(CParameter::CompressionLevel(LEVEL)).map_err(error)?;
         context.set_parameter(CParameter::WindowLog(WINDOW_LOG)).map_err(error)?;
@@ -41,7 +41,7 @@ impl Compressor {
     }
 
     /// Returns the next bytes of the stream, from which the receiver gets all of `bytes`.
-    pub(super) fn compress(&mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    pub(in crate::peers) fn compress(&mut self, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let mut out = Vec::with_capacity(zstd_safe::compress_bound(bytes.len()));
         let mut input = InBuffer::around(bytes);
         loop {
@@ -57,7 +57,7 @@ impl Compressor {
 }
 
 impl<R> Decompressor<R> {
-    pub(super) fn new(stream: R) -> io::Result<Decompressor<R>> {
+    pub(in crate::peers) fn new(stream: R) -> io::Result<Decompressor<R>> {
         let mut context = DCtx::try_create().ok_or(io::ErrorKind::OutOfMemory)?;
         context.set_parameter(DParameter::WindowLogMax(WINDOW_LOG)).map_err(error)?;
         let input = vec![0; INPUT_BYTES].into();

@@ -22,13 +22,13 @@ const SLACK: Duration = Duration::from_millis(150);
 const QUEUED_BYTES_MIN: u64 = 128 << 10;
 
 /// Returns the bytes per second that a connection delivers, if it has been full for some seconds.
-pub(super) fn full_bytes_per_s(connection: &Connection) -> Option<u64> {
+pub(in crate::peers) fn full_bytes_per_s(connection: &Connection) -> Option<u64> {
     let controller = connection.congestion_state().into_any();
     controller.downcast_ref::<Metered>()?.meter.full_bytes_per_s(Instant::now())
 }
 
 /// A factory that adds a meter to the controllers of another one.
-pub(super) struct MeteredFactory(pub(super) Arc<dyn ControllerFactory + Send + Sync>);
+pub(in crate::peers) struct MeteredFactory(pub(in crate::peers) Arc<dyn ControllerFactory + Send + Sync>);
 
 impl ControllerFactory for MeteredFactory {
     fn build(self: Arc<Self>, now: Instant, mtu: u16) -> Box<dyn Controller> {

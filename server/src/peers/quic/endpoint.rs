@@ -31,41 +31,41 @@ const STREAM_WINDOW: u32 = (CONNECTION_WINDOW - (2 << 20)) / 4;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// Maximum number of requests of a peer that are processed at the same time. At the limit the peer
 /// waits. Watches may take 7,000 of them.
-pub(super) const REQUESTS_MAX: u32 = 8192;
+pub(in crate::peers) const REQUESTS_MAX: u32 = 8192;
 /// The limit of requests until the peer forwards a call. The full one takes 0.5 MB.
-pub(super) const OWN_REQUESTS_MAX: u32 = 256;
+pub(in crate::peers) const OWN_REQUESTS_MAX: u32 = 256;
 /// The limit of requests until a connection is in use. quinn allocates the state of all streams in
 /// advance, which would cost each attempt to connect many times as much as its handshake.
 const FIRST_REQUESTS_MAX: u32 = 16;
 /// Maximum number of simultaneous incoming handshakes. As many others wait, and further ones are
 /// refused.
-pub(super) const HANDSHAKES_MAX: usize = 64;
+pub(in crate::peers) const HANDSHAKES_MAX: usize = 64;
 
 /// The QUIC endpoint. Each handshake uses the newest certificates.
-pub(super) struct PeerEndpoint {
-    pub(super) endpoint: Endpoint,
+pub(in crate::peers) struct PeerEndpoint {
+    pub(in crate::peers) endpoint: Endpoint,
     /// The address of the socket.
-    pub(super) address: SocketAddr,
-    pub(super) bundles: watch::Receiver<Arc<Bundle>>,
+    pub(in crate::peers) address: SocketAddr,
+    pub(in crate::peers) bundles: watch::Receiver<Arc<Bundle>>,
     transport: Arc<TransportConfig>,
 }
 
 impl PeerEndpoint {
     /// Returns the configuration for dialling.
-    pub(super) fn client_config(&self) -> ClientConfig {
+    pub(in crate::peers) fn client_config(&self) -> ClientConfig {
         let mut config = ClientConfig::new(Arc::new(client_crypto(&self.bundles.borrow())));
         config.transport_config(self.transport.clone());
         config
     }
 
     /// Returns the configuration for accepting.
-    pub(super) fn server_config(&self) -> Arc<ServerConfig> {
+    pub(in crate::peers) fn server_config(&self) -> Arc<ServerConfig> {
         Arc::new(server_config(&self.bundles.borrow(), &self.transport))
     }
 }
 
 /// Listens for peers on a bound socket. Must be called within the runtime that drives the endpoint.
-pub(super) fn listen(
+pub(in crate::peers) fn listen(
     bundles: watch::Receiver<Arc<Bundle>>,
     socket: UdpSocket,
     congestion_control: CongestionControl,
@@ -95,7 +95,7 @@ pub(super) fn listen(
 }
 
 /// Binds the address for peers.
-pub(super) fn bind(address: SocketAddr) -> anyhow::Result<UdpSocket> {
+pub(in crate::peers) fn bind(address: SocketAddr) -> anyhow::Result<UdpSocket> {
     let socket =
         UdpSocket::bind(address).with_context(|| format!("cannot listen on {address}/udp (--peer)"))?;
     socket.set_nonblocking(true)?;

@@ -5,7 +5,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Maximum bytes of a frame, which may hold a turn's deltas of one shard. A longer one ends the
 /// connection.
-pub(super) const FRAME_BYTES_MAX: usize = 32 << 20;
+pub(in crate::peers) const FRAME_BYTES_MAX: usize = 32 << 20;
 /// Bytes of memory that are allocated at a time while a frame begins to arrive. So a false length
 /// allocates little.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -23,7 +23,7 @@ pub(crate) enum FrameError {
 }
 
 /// Reads the length of a frame; `None` at the end of the stream.
-pub(super) async fn read_length(
+pub(in crate::peers) async fn read_length(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
 ) -> Result<Option<usize>, FrameError> {
@@ -72,7 +72,7 @@ pub(crate) async fn read(
 }
 
 /// Writes a frame.
-pub(super) async fn write(stream: &mut SendStream, bytes: &[u8]) -> Result<(), FrameError> {
+pub(in crate::peers) async fn write(stream: &mut SendStream, bytes: &[u8]) -> Result<(), FrameError> {
     let mut frame = Vec::with_capacity(4 + bytes.len());
     put(&mut frame, bytes);
     stream.write_all(&frame).await.map_err(|error| FrameError::Ended(error.to_string()))
