@@ -1,9 +1,9 @@
 //! The streams on which data nodes and witnesses announce their [`Presence`], and ask if a peer
 //! acts on it.
 
-use super::presence::{Presence, Settlement};
 use super::quic::frame;
-use super::state::PeersState;
+use super::table::presence::{Presence, Settlement};
+use super::table::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::NodeId;

@@ -1,7 +1,7 @@
 //! The configuration of the connections to peers.
 
-use super::call::CallStream;
 use super::quic::congestion::CongestionControl;
+use super::table::call::CallStream;
 use crate::identity::Bundle;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::OriginId;

@@ -1,10 +1,10 @@
 //! Decoders of peers' data, for tests and fuzzers.
 
-use super::hello::{Greeting, Handshake};
 use super::inspect;
 use super::members::{MEMBERS_MAX, Member, Members};
-use super::presence::Presence;
 use super::quic::frame::{self, FRAME_BYTES_MAX};
+use super::table::hello::{Greeting, Handshake};
+use super::table::presence::Presence;
 use crate::decoder::Decoder;
 use crate::identity::Cluster;
 use crate::node::channels::{Channels, LaterChannels, Topic, TopicChanges};

@@ -3,8 +3,8 @@
 //! The stream begins with the id of the target. The third node confirms with one byte, and then
 //! passes all bytes on, so the target sees an ordinary request.
 
-use super::state::PeersState;
 use super::table::DataNode;
+use super::table::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::id::NodeId;
 use quinn::{RecvStream, SendStream};

@@ -1,11 +1,12 @@
 //! Connecting to peers: dialling, accepting, and the handshake.
 
-use super::addresses::Target;
-use super::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
 use super::messages::SendTerms;
 use super::quic::frame;
 use super::table::Link;
-use super::{PeersState, link, trust};
+use super::table::addresses::Target;
+use super::table::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
+use super::table::trust;
+use super::{PeersState, link};
 use meridian_core::base::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;

@@ -4,7 +4,7 @@
 //! one it gets the publications. On the other it tells its subscriptions, as it would to a peer.
 
 use super::quic::frame;
-use super::state::PeersState;
+use super::table::state::PeersState;
 use super::{detour, messages, topics};
 use crate::node::outbox::{Lane, Queues};
 use anyhow::ensure;

@@ -1,8 +1,8 @@
 //! The functions of [`Peers`] with which nodes agree on the homes of Redis commands.
 
-use super::call::CallStream;
 use super::link;
-use super::presence::{Presence, Settlement};
+use super::table::call::CallStream;
+use super::table::presence::{Presence, Settlement};
 use super::vectors::Vectors;
 use super::{Peers, announce, detour};
 use meridian_core::base::id::NodeId;

@@ -19,13 +19,14 @@
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
-use super::call::CallStream;
-use super::hello::CloseReason;
 use super::messages::{self, SendTerms};
 use super::quic::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
 use super::quic::frame::{self, FRAME_BYTES_MAX};
+use super::table::call::CallStream;
+use super::table::hello::CloseReason;
+use super::table::trust;
 use super::vectors::{self, Vectors};
-use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics, trust};
+use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics};
 use crate::node::outbox::{Lane, Queues};
 use anyhow::Context as _;
 use meridian_core::base::id::NodeId;

@@ -3,9 +3,9 @@
 //! Between regions a stream is compressed, and its reports are shortened.
 
 use super::PeersState;
-use super::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use super::quic::compression::{Compressor, Decompressor};
 use super::quic::frame::{self, FRAME_BYTES_MAX};
+use super::table::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use super::topics;
 use crate::node::outbox::{Lane, Queues};
 use anyhow::{Context as _, bail, ensure};

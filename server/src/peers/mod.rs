@@ -15,11 +15,7 @@
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
 //!   stops reading from peers.
 
-mod addresses;
 mod announce;
-mod attempts;
-mod call;
-mod claim;
 mod config;
 #[cfg(any(test, fuzzing))]
 mod decoders;
@@ -27,7 +23,6 @@ mod detour;
 mod dial;
 mod feed;
 pub(crate) mod quic;
-mod hello;
 mod homes;
 mod inspect;
 mod topics;
@@ -38,27 +33,24 @@ mod load;
 mod members;
 mod messages;
 mod outdated;
-mod presence;
 mod requests;
 mod roster;
 mod search;
-mod state;
 mod status;
 mod table;
-mod trust;
 
-pub use call::CallStream;
-pub use claim::NameClaim;
 pub use config::PeerConfig;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
 pub use dial::NO_ANSWER;
-pub use hello::Build;
 pub use members::{Member, core_role};
-pub use presence::Settlement;
 pub use quic::congestion::CongestionControl;
 pub use quic::endpoint::PEER_SILENCE_MAX;
 pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
+pub use table::call::CallStream;
+pub use table::claim::NameClaim;
+pub use table::hello::Build;
+pub use table::presence::Settlement;
 pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
 pub use vectors::Vectors;
 
@@ -70,16 +62,13 @@ use crate::node::handle::NodeHandle;
 use crate::node::origin::may_be_run_of;
 use crate::node::outbox::Outbox;
 use anyhow::Context as _;
-use hello::{CloseReason, Handshake};
 use members::Members;
 use meridian_core::base::id::{Dot, NodeId};
 use meridian_core::node::Input;
-use presence::HomeSignals;
 use quic::endpoint::HANDSHAKES_MAX;
 use quic::faults::Cuts;
 use quinn::PathStats;
 use ring::rand::{SecureRandom, SystemRandom};
-use state::PeersState;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
@@ -88,6 +77,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use table::PeerTable;
+use table::hello::{CloseReason, Handshake};
+use table::presence::HomeSignals;
+use table::state::PeersState;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 

@@ -5,8 +5,8 @@
 
 use super::link;
 use super::members::Member;
-use super::state::PeersState;
 use super::table::PeerTable;
+use super::table::state::PeersState;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::NodeId;
 use std::collections::BTreeSet;

@@ -2,8 +2,8 @@
 //! frame with a [`StatusReport`] as JSON.
 
 use super::PeersState;
-use super::claim::NameClaim;
 use super::quic::{frame, saturation};
+use super::table::claim::NameClaim;
 use super::table::{PeerStatus, PeerView};
 use crate::node::clock;
 use anyhow::Context as _;

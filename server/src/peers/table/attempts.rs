@@ -14,7 +14,7 @@ const FURTHER_ATTEMPTS_MAX: usize = 3;
 
 /// The open attempts of all addresses.
 #[derive(Default)]
-pub(super) struct Attempts {
+pub(in crate::peers) struct Attempts {
     open: BTreeMap<Target, usize>,
     /// The time of the last success at each address that still has open attempts.
     reached: BTreeMap<SocketAddr, Instant>,
@@ -22,7 +22,7 @@ pub(super) struct Attempts {
 
 impl Attempts {
     /// Returns the targets that get a new attempt, and counts these as open.
-    pub(super) fn begin(&mut self, mut targets: Vec<Target>) -> Vec<Target> {
+    pub(in crate::peers) fn begin(&mut self, mut targets: Vec<Target>) -> Vec<Target> {
         targets.sort_by_key(|target| self.open.get(target).copied());
         let mut further = 0;
         targets.retain(|target| {
@@ -37,7 +37,7 @@ impl Attempts {
 
     /// Ends an attempt, with the time of its success if it had one. Returns the time at which an
     /// attempt last reached the same address.
-    pub(super) fn end(&mut self, target: &Target, succeeded: Option<Instant>) -> Option<Instant> {
+    pub(in crate::peers) fn end(&mut self, target: &Target, succeeded: Option<Instant>) -> Option<Instant> {
         self.reached.extend(succeeded.map(|time| (target.address, time)));
         let reached = self.reached.get(&target.address).copied();
         self.open.retain(|other, attempts| {

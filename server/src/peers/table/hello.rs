@@ -2,8 +2,8 @@
 //! and its versions of the protocol. The side that dialled sends first. Nothing else is sent before
 //! both frames have been checked.
 
-use super::members::Member;
 use crate::identity::Cluster;
+use crate::peers::members::Member;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::{NodeId, OriginId};
 use meridian_core::base::name::ShardCount;
@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 /// The newest version of the protocol.
 const PROTOCOL: u16 = 5;
 /// The protocol of the previous release. A node supports it until the version switch.
-pub(super) const PROTOCOL_PREVIOUS: u16 = 4;
+pub(in crate::peers) const PROTOCOL_PREVIOUS: u16 = 4;
 /// Maximum bytes of a hello. A longer one ends the connection.
-pub(super) const HELLO_BYTES_MAX: usize = 16 << 10;
+pub(in crate::peers) const HELLO_BYTES_MAX: usize = 16 << 10;
 
 /// The first frame, as JSON. Fields that a later version adds are ignored.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Hello {
+pub(in crate::peers) struct Hello {
     /// First and last version of the protocol that the sender supports.
     versions: (u16, u16),
     /// Proof that the sender knows the cluster's secret, in hexadecimal digits.
@@ -34,7 +34,7 @@ pub(super) struct Hello {
     /// Origin of the sender's current run, in hexadecimal digits.
     run: String,
     /// Entry of the sender in the member list.
-    pub(super) member: Member,
+    pub(in crate::peers) member: Member,
     /// Name of the sender's build.
     build: Option<String>,
     /// The sender's encoded [`VersionNotice`] for protocol 4, if it supports that.
@@ -45,11 +45,11 @@ pub(super) struct Hello {
 
 /// The content of a valid hello.
 #[derive(Debug, PartialEq)]
-pub(super) struct Greeting {
-    pub(super) member: Member,
-    pub(super) run: OriginId,
-    pub(super) build: Build,
-    pub(super) notice: VersionNotice,
+pub(in crate::peers) struct Greeting {
+    pub(in crate::peers) member: Member,
+    pub(in crate::peers) run: OriginId,
+    pub(in crate::peers) build: Build,
+    pub(in crate::peers) notice: VersionNotice,
 }
 
 /// The program that a node runs.
@@ -62,20 +62,20 @@ pub struct Build {
 }
 
 impl Build {
-    pub(super) fn own() -> Build {
+    pub(in crate::peers) fn own() -> Build {
         Build { name: Some(format!("{}+format.{FORMAT}", env!("CARGO_PKG_VERSION"))), protocol: PROTOCOL }
     }
 }
 
 /// Returns the oldest version of the protocol that a node supports.
-pub(super) fn protocol_min(version: Version) -> u16 {
+pub(in crate::peers) fn protocol_min(version: Version) -> u16 {
     if version.has_format(FORMAT) { PROTOCOL } else { PROTOCOL_PREVIOUS }
 }
 
 /// The reason why a connection is closed, which is sent to the other side. The numbers are part of
 /// the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CloseReason {
+pub(in crate::peers) enum CloseReason {
     /// The node is stopping.
     Stopping = 1,
     /// The two nodes use another connection.
@@ -103,7 +103,7 @@ pub(super) enum CloseReason {
 }
 
 impl CloseReason {
-    pub(super) const ALL: [CloseReason; 12] = [
+    pub(in crate::peers) const ALL: [CloseReason; 12] = [
         CloseReason::Stopping,
         CloseReason::Replaced,
         CloseReason::NameInUse,
@@ -118,12 +118,12 @@ impl CloseReason {
         CloseReason::Untrusted,
     ];
 
-    pub(super) fn code(self) -> VarInt {
+    pub(in crate::peers) fn code(self) -> VarInt {
         VarInt::from_u32(self as u32)
     }
 
     /// Returns the reason as text, for the other side's log.
-    pub(super) fn text(self) -> &'static str {
+    pub(in crate::peers) fn text(self) -> &'static str {
         match self {
             CloseReason::Stopping => "the node is stopping",
             CloseReason::Replaced => "replaced by another connection",
@@ -150,15 +150,15 @@ impl CloseReason {
 }
 
 /// The node's values that both sides compare in the handshake.
-pub(super) struct Handshake {
-    pub(super) cluster: Cluster,
-    pub(super) shards: ShardCount,
-    pub(super) run: OriginId,
+pub(in crate::peers) struct Handshake {
+    pub(in crate::peers) cluster: Cluster,
+    pub(in crate::peers) shards: ShardCount,
+    pub(in crate::peers) run: OriginId,
 }
 
 impl Handshake {
     /// Returns this node's hello.
-    pub(super) fn hello(&self, own: &Member, notice: VersionNotice) -> Vec<u8> {
+    pub(in crate::peers) fn hello(&self, own: &Member, notice: VersionNotice) -> Vec<u8> {
         let hello = Hello {
             versions: (protocol_min(notice.version), PROTOCOL),
             proof: self.proof(own.node()).iter().map(|byte| format!("{byte:02x}")).collect(),
@@ -178,7 +178,12 @@ impl Handshake {
     ///
     /// # Errors
     /// The reason to close the connection.
-    pub(super) fn check(&self, peer: NodeId, bytes: &[u8], own: Version) -> Result<Greeting, CloseReason> {
+    pub(in crate::peers) fn check(
+        &self,
+        peer: NodeId,
+        bytes: &[u8],
+        own: Version,
+    ) -> Result<Greeting, CloseReason> {
         let hello: Hello = serde_json::from_slice(bytes).map_err(|_| CloseReason::Invalid)?;
         let protocol = hello.versions.1.min(PROTOCOL);
         if protocol < hello.versions.0.max(protocol_min(own)) {

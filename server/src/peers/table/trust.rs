@@ -5,8 +5,8 @@
 //! So a rotation interrupts no request, and a thief of the old key loses the connection.
 
 use super::hello::CloseReason;
-use super::quic::frame;
 use crate::identity::Bundle;
+use crate::peers::quic::frame;
 use anyhow::anyhow;
 use meridian_core::base::id::NodeId;
 use quinn::{Connection, SendStream};
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// First byte of a request for a proof.
-pub(super) const REQUEST: u8 = 16;
+pub(in crate::peers) const REQUEST: u8 = 16;
 /// Label for the TLS exporter, and the beginning of the signed bytes.
 const LABEL: &[u8] = b"EXPORTER-meridian-certificate-proof";
 /// Maximum bytes of a proof. A longer one ends the connection.
@@ -28,13 +28,13 @@ const PROOF_TIME_MAX: Duration = Duration::from_secs(2);
 type Chain = Vec<CertificateDer<'static>>;
 
 /// Returns the certificates that the peer has shown in the handshake.
-pub(super) fn chain_of(connection: &Connection) -> Chain {
+pub(in crate::peers) fn chain_of(connection: &Connection) -> Chain {
     let chain = connection.peer_identity().and_then(|identity| identity.downcast::<Chain>().ok());
     chain.map(|chain| *chain).unwrap_or_default()
 }
 
 /// Closes a connection as soon as its peer has no trusted certificate.
-pub(super) async fn supervise(
+pub(in crate::peers) async fn supervise(
     connection: Connection,
     peer: NodeId,
     name: String,
@@ -67,7 +67,7 @@ pub(super) async fn supervise(
 }
 
 /// Answers a request for a proof.
-pub(super) async fn answer(
+pub(in crate::peers) async fn answer(
     connection: &Connection,
     bundle: &Bundle,
     mut send: SendStream,

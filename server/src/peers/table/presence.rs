@@ -7,12 +7,12 @@ use tokio::sync::{Notify, watch};
 
 /// The announcement of a data node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Presence {
-    pub(super) fitness: Fitness,
+pub(in crate::peers) struct Presence {
+    pub(in crate::peers) fitness: Fitness,
     /// True while the node has started and is not ready. It may answer with old data.
-    pub(super) is_catching_up: bool,
+    pub(in crate::peers) is_catching_up: bool,
     /// The connected data nodes, with the fitness that each has announced.
-    pub(super) neighbours: Vec<(NodeId, Fitness)>,
+    pub(in crate::peers) neighbours: Vec<(NodeId, Fitness)>,
 }
 
 /// The knowledge on which a node acts, once it runs no job that it began with older knowledge.
@@ -28,18 +28,18 @@ pub struct Settlement {
 
 /// The signals between the peers' thread and the choice of homes.
 #[derive(Default)]
-pub(super) struct HomeSignals {
-    pub(super) own: watch::Sender<Presence>,
+pub(in crate::peers) struct HomeSignals {
+    pub(in crate::peers) own: watch::Sender<Presence>,
     /// The settlement; `None` while older jobs run.
-    pub(super) settlement: watch::Sender<Option<Settlement>>,
+    pub(in crate::peers) settlement: watch::Sender<Option<Settlement>>,
     /// Notified when the choice of homes may be outdated.
-    pub(super) news: Notify,
+    pub(in crate::peers) news: Notify,
 }
 
 impl Settlement {
     /// True if the node acts on this fitness of another one. A node that is off also waits for the
     /// jobs that are on their way to it.
-    pub(super) fn knows(&self, node: NodeId, fitness: Fitness) -> bool {
+    pub(in crate::peers) fn knows(&self, node: NodeId, fitness: Fitness) -> bool {
         self.reached.iter().any(|reached| reached.id == node && reached.fitness == fitness)
             && (fitness != Fitness::Off || self.has_no_old_calls)
     }

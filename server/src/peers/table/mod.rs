@@ -1,17 +1,26 @@
 //! The connections to peers, one for each. This module decides if a connection is accepted,
 //! replaced or refused.
 
-use super::PEER_SILENCE_MAX;
-use super::addresses::Addresses;
-use super::attempts::Attempts;
-use super::claim::ClaimAnswers;
-use super::hello::{Build, CloseReason};
+pub(super) mod hello;
+pub(super) mod claim;
+pub(super) mod trust;
+pub(super) mod addresses;
+pub(super) mod attempts;
+pub(super) mod presence;
+pub(super) mod call;
+pub(super) mod state;
+
 use super::members::{Member, Members};
-use super::presence::Presence;
+use super::quic::endpoint::PEER_SILENCE_MAX;
 use crate::node::clock;
+use addresses::Addresses;
+use attempts::Attempts;
+use claim::ClaimAnswers;
+use hello::{Build, CloseReason};
 use meridian_api::cluster::Role;
 use meridian_core::base::id::{NodeId, OriginId};
 use meridian_core::cluster::homes::{Fitness, ReachedNode};
+use presence::Presence;
 use quinn::Connection;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -24,7 +24,7 @@ pub enum NameClaim {
 }
 
 /// The answers of peers to the claim.
-pub(super) struct ClaimAnswers {
+pub(in crate::peers) struct ClaimAnswers {
     /// The time of the start, until a peer accepts this process.
     waits_since: Option<Instant>,
     /// The times of the first and the last refusal of each peer.
@@ -32,7 +32,7 @@ pub(super) struct ClaimAnswers {
 }
 
 impl ClaimAnswers {
-    pub(super) fn new(knows_members: bool) -> Self {
+    pub(in crate::peers) fn new(knows_members: bool) -> Self {
         ClaimAnswers { waits_since: knows_members.then(Instant::now), refusals: BTreeMap::new() }
     }
 
@@ -42,7 +42,7 @@ impl ClaimAnswers {
     }
 
     /// Returns true if this process must stop.
-    pub(super) fn record_refusal(&mut self, peer: NodeId) -> bool {
+    pub(in crate::peers) fn record_refusal(&mut self, peer: NodeId) -> bool {
         let now = Instant::now();
         let (first, last) = self.refusals.entry(peer).or_insert((now, now));
         *last = now;
@@ -50,7 +50,7 @@ impl ClaimAnswers {
     }
 
     /// Forgets old refusals, and returns the result.
-    pub(super) fn claim(&mut self) -> NameClaim {
+    pub(in crate::peers) fn claim(&mut self) -> NameClaim {
         self.refusals.retain(|_, (_, last)| last.elapsed() < REFUSAL_TIME);
         if !self.refusals.is_empty() {
             NameClaim::Refused
