@@ -1,8 +1,8 @@
 //! Decoders of peers' data, for tests and fuzzers.
 
-use super::inspect;
 use super::members::{MEMBERS_MAX, Member, Members};
 use super::quic::frame::{self, FRAME_BYTES_MAX};
+use super::streams::inspect;
 use super::table::hello::{Greeting, Handshake};
 use super::table::presence::Presence;
 use crate::decoder::Decoder;
@@ -141,7 +141,9 @@ fn inspect_requests() -> Vec<Vec<u8>> {
 }
 
 fn vectors(bytes: &[u8]) -> bool {
-    super::vectors::decode(bytes).inspect(|all| assert_eq!(super::vectors::encode(all), bytes)).is_some()
+    super::streams::vectors::decode(bytes)
+        .inspect(|all| assert_eq!(super::streams::vectors::encode(all), bytes))
+        .is_some()
 }
 
 fn some_vectors() -> Vec<Vec<u8>> {
@@ -152,11 +154,11 @@ fn some_vectors() -> Vec<Vec<u8>> {
     for (root, in_service) in [(Some(5), true), (None, false), (None, true), (Some(u128::MAX), false)] {
         let vector = vector(&[(7, 3), (9, 300)][..seeds.len() % 3]);
         all.push(ReplicaSummary { vector, root, in_service });
-        seeds.push(super::vectors::encode(&all.iter().cloned().collect()));
+        seeds.push(super::streams::vectors::encode(&all.iter().cloned().collect()));
     }
     let (mut all, name) = (super::Vectors::from_iter(all), PlacementName::new(b"eu").expect("a name"));
     all.open(name, name.shards().map(|_| ReplicaSummary::default()));
-    seeds.push(super::vectors::encode(&all));
+    seeds.push(super::streams::vectors::encode(&all));
     seeds
 }
 

@@ -1,7 +1,7 @@
 //! Connecting to peers: dialling, accepting, and the handshake.
 
-use super::messages::SendTerms;
 use super::quic::frame;
+use super::streams::messages::SendTerms;
 use super::table::Link;
 use super::table::addresses::Target;
 use super::table::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};

@@ -1,10 +1,11 @@
 //! The functions of [`Peers`] with which nodes agree on the homes of Redis commands.
 
+use super::Peers;
 use super::link;
+use super::streams::vectors::Vectors;
+use super::streams::{announce, detour};
 use super::table::call::CallStream;
 use super::table::presence::{Presence, Settlement};
-use super::vectors::Vectors;
-use super::{Peers, announce, detour};
 use meridian_core::base::id::NodeId;
 use meridian_core::cluster::homes::{Fitness, ReachedNode};
 use std::mem;

@@ -19,14 +19,15 @@
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
-use super::messages::{self, SendTerms};
 use super::quic::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
 use super::quic::frame::{self, FRAME_BYTES_MAX};
+use super::streams::messages::{self, SendTerms};
+use super::streams::vectors::{self, Vectors};
+use super::streams::{announce, detour, feed, inspect, load, status, topics};
 use super::table::call::CallStream;
 use super::table::hello::CloseReason;
 use super::table::trust;
-use super::vectors::{self, Vectors};
-use super::{Member, PeersState, announce, detour, feed, inspect, load, status, topics};
+use super::{Member, PeersState};
 use crate::node::outbox::{Lane, Queues};
 use anyhow::Context as _;
 use meridian_core::base::id::NodeId;

@@ -15,28 +15,20 @@
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
 //!   stops reading from peers.
 
-mod announce;
 mod config;
 #[cfg(any(test, fuzzing))]
 mod decoders;
-mod detour;
 mod dial;
-mod feed;
 pub(crate) mod quic;
 mod homes;
-mod inspect;
-mod topics;
+mod streams;
 mod transfers;
-mod vectors;
 mod link;
-mod load;
 mod members;
-mod messages;
 mod outdated;
 mod requests;
 mod roster;
 mod search;
-mod status;
 mod table;
 
 pub use config::PeerConfig;
@@ -46,13 +38,13 @@ pub use dial::NO_ANSWER;
 pub use members::{Member, core_role};
 pub use quic::congestion::CongestionControl;
 pub use quic::endpoint::PEER_SILENCE_MAX;
-pub use status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
+pub use streams::status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
+pub use streams::vectors::Vectors;
 pub use table::call::CallStream;
 pub use table::claim::NameClaim;
 pub use table::hello::Build;
 pub use table::presence::Settlement;
 pub use table::{ConnectedNode, DataNode, PeerStatus, PeerView};
-pub use vectors::Vectors;
 
 use crate::disk::data_dir::DataDir;
 use crate::metrics::Metrics;
@@ -316,7 +308,7 @@ impl Peers {
 
     /// Returns the data nodes that only a third node reaches, the fittest first.
     pub fn indirect_nodes(&self) -> Vec<DataNode> {
-        detour::targets(&self.0)
+        streams::detour::targets(&self.0)
     }
 
     /// Returns the connected data nodes, in no order. This is cheaper than [`Peers::data_nodes`].
@@ -392,7 +384,7 @@ impl PeersState {
         tokio::spawn(self.clone().dial());
         tokio::spawn(transfers::supervise(self.clone()));
         tokio::spawn(outdated::supervise(self.clone()));
-        tokio::spawn(feed::supervise(self.clone()));
+        tokio::spawn(streams::feed::supervise(self.clone()));
         let accepting = self.clone();
         tokio::spawn(async move {
             let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));

@@ -3,7 +3,7 @@
 //! A node that forwards calls asks the data nodes how many others they reach. One is outdated
 //! if it reaches no majority, and another one reaches more.
 
-use super::status;
+use super::streams::status;
 use super::table::state::PeersState;
 use futures_util::future::join_all;
 use meridian_api::cluster::{Link, NodeStatus};

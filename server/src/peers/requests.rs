@@ -1,9 +1,10 @@
 //! The requests that this node sends to one peer, each on a stream of its own.
 
+use super::Peers;
 use super::link;
-use super::status::{self, StatusReport};
-use super::vectors::Vectors;
-use super::{Peers, inspect, load};
+use super::streams::status::{self, StatusReport};
+use super::streams::vectors::Vectors;
+use super::streams::{inspect, load};
 use crate::load::Sample;
 use meridian_core::base::id::NodeId;
 use meridian_core::base::name::{Bucket, Key};

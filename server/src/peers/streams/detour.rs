@@ -3,8 +3,8 @@
 //! The stream begins with the id of the target. The third node confirms with one byte, and then
 //! passes all bytes on, so the target sees an ordinary request.
 
-use super::table::DataNode;
-use super::table::state::PeersState;
+use crate::peers::table::DataNode;
+use crate::peers::table::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::id::NodeId;
 use quinn::{RecvStream, SendStream};
@@ -15,12 +15,12 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy};
 
 /// The first byte of the stream.
-pub(super) const REQUEST: u8 = 20;
+pub(in crate::peers) const REQUEST: u8 = 20;
 /// The round trip that is assumed, because only its first half can be measured.
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 
 /// Returns the data nodes that only a third node reaches, the fittest first.
-pub(super) fn targets(shared: &PeersState) -> Vec<DataNode> {
+pub(in crate::peers) fn targets(shared: &PeersState) -> Vec<DataNode> {
     let mut nodes = shared.table().reached();
     nodes.retain(|node| node.since_ms.is_none());
     nodes.sort_by_key(|node| Reverse(node.fitness));
@@ -34,7 +34,10 @@ pub(super) fn targets(shared: &PeersState) -> Vec<DataNode> {
 ///
 /// # Errors
 /// The node cannot be reached. It has got nothing then.
-pub(super) async fn open(shared: &PeersState, target: NodeId) -> anyhow::Result<(SendStream, RecvStream)> {
+pub(in crate::peers) async fn open(
+    shared: &PeersState,
+    target: NodeId,
+) -> anyhow::Result<(SendStream, RecvStream)> {
     let (next, connection) = shared.table().next_hop(target).context("not connected")?;
     let (mut send, mut receive) = connection.open_bi().await?;
     if next != target {
@@ -45,7 +48,7 @@ pub(super) async fn open(shared: &PeersState, target: NodeId) -> anyhow::Result<
 }
 
 /// Passes a request on, until its answer has ended or it is cancelled.
-pub(super) async fn pass_on(shared: &PeersState, send: SendStream, receive: RecvStream) {
+pub(in crate::peers) async fn pass_on(shared: &PeersState, send: SendStream, receive: RecvStream) {
     let cancelled = send.stopped();
     let passed = tokio::select! {
         passed = connect(shared, send, receive) => passed,

@@ -1,9 +1,9 @@
 //! The streams on which data nodes and witnesses announce their [`Presence`], and ask if a peer
 //! acts on it.
 
-use super::quic::frame;
-use super::table::presence::{Presence, Settlement};
-use super::table::state::PeersState;
+use crate::peers::quic::frame;
+use crate::peers::table::presence::{Presence, Settlement};
+use crate::peers::table::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::NodeId;
@@ -15,18 +15,18 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::sleep;
 
 /// The first byte of the stream of announcements.
-pub(super) const PRESENCE: u8 = 16;
+pub(in crate::peers) const PRESENCE: u8 = 16;
 /// The first byte of a question whether the peer acts on an announcement.
-pub(super) const SETTLED: u8 = 19;
+pub(in crate::peers) const SETTLED: u8 = 19;
 /// QUIC's priority of both: that of polls, because clients may wait for them.
-pub(super) const PRIORITY: i32 = 1;
+pub(in crate::peers) const PRIORITY: i32 = 1;
 /// Maximum bytes of an announcement. A longer one ends the connection.
 const PRESENCE_BYTES_MAX: usize = 64 << 10;
 /// Minimum time between two announcements. Many nodes that start together share them.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Announces this node to a peer until the connection ends.
-pub(super) async fn tell(shared: Arc<PeersState>, connection: Connection) -> anyhow::Result<()> {
+pub(in crate::peers) async fn tell(shared: Arc<PeersState>, connection: Connection) -> anyhow::Result<()> {
     let mut own = shared.homes.own.subscribe();
     let mut send = connection.open_uni().await?;
     send.set_priority(PRIORITY)?;
@@ -40,7 +40,7 @@ pub(super) async fn tell(shared: Arc<PeersState>, connection: Connection) -> any
 }
 
 /// Records the announcements of a peer until the stream ends.
-pub(super) async fn hear(
+pub(in crate::peers) async fn hear(
     shared: &PeersState,
     peer: NodeId,
     connection: &Connection,
@@ -57,7 +57,7 @@ pub(super) async fn hear(
 
 /// Waits until the node at the other end acts on this fitness of the node `own`. Returns the
 /// fitness with which it does so.
-pub(super) async fn ask(
+pub(in crate::peers) async fn ask(
     (mut send, mut receive): (SendStream, RecvStream),
     own: NodeId,
     fitness: Fitness,
@@ -68,7 +68,7 @@ pub(super) async fn ask(
 }
 
 /// Answers the question of [`ask`], unless it is cancelled first.
-pub(super) async fn answer(shared: &PeersState, mut send: SendStream, mut receive: RecvStream) {
+pub(in crate::peers) async fn answer(shared: &PeersState, mut send: SendStream, mut receive: RecvStream) {
     let cancelled = send.stopped();
     let answered = async {
         let node = NodeId(receive.read_u128().await?);

@@ -2,12 +2,12 @@
 //!
 //! Between regions a stream is compressed, and its reports are shortened.
 
-use super::PeersState;
-use super::quic::compression::{Compressor, Decompressor};
-use super::quic::frame::{self, FRAME_BYTES_MAX};
-use super::table::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use super::topics;
 use crate::node::outbox::{Lane, Queues};
+use crate::peers::quic::compression::{Compressor, Decompressor};
+use crate::peers::quic::frame::{self, FRAME_BYTES_MAX};
+use crate::peers::table::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
+use crate::peers::table::state::PeersState;
 use anyhow::{Context as _, bail, ensure};
 use meridian_core::base::codec::{DecodeError, Encode as _};
 use meridian_core::base::id::NodeId;
@@ -22,9 +22,9 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 
 /// The first byte of a stream of messages.
-pub(super) const PLAIN: u8 = 1;
+pub(in crate::peers) const PLAIN: u8 = 1;
 /// The first byte of a compressed stream of messages.
-pub(super) const COMPRESSED: u8 = 3;
+pub(in crate::peers) const COMPRESSED: u8 = 3;
 /// Approximate bytes of frames that are written together.
 const WRITE_BYTES: usize = 64 << 10;
 /// Time for which new deltas share the link with the answers to pulls, after some were dropped.
@@ -39,11 +39,11 @@ type Arrived = (Message, OwnedSemaphorePermit, Option<JoinSet<()>>);
 
 /// The terms on which messages are sent to a peer.
 #[derive(Clone, Copy)]
-pub(super) struct SendTerms {
+pub(in crate::peers) struct SendTerms {
     /// The version of the connection.
-    pub(super) protocol: u16,
+    pub(in crate::peers) protocol: u16,
     /// True if the peer is in another region, and this node compresses.
-    pub(super) compresses: bool,
+    pub(in crate::peers) compresses: bool,
 }
 
 /// The sending end of a stream.
@@ -55,7 +55,7 @@ struct MessageWriter {
 }
 
 /// Sends the messages of a lane until the connection ends.
-pub(super) async fn write(
+pub(in crate::peers) async fn write(
     shared: Arc<PeersState>,
     connection: Connection,
     terms: SendTerms,
@@ -147,7 +147,7 @@ impl MessageWriter {
 }
 
 /// Reads a stream of messages after its first byte, and passes them to the driver.
-pub(super) async fn read(
+pub(in crate::peers) async fn read(
     shared: &PeersState,
     peer: NodeId,
     kind: u8,

@@ -4,8 +4,8 @@
 //! [`Inspection`]. It is read from the database on another thread, so that it does not block the
 //! connections.
 
-use super::PeersState;
-use super::quic::frame::{self, FrameError};
+use crate::peers::quic::frame::{self, FrameError};
+use crate::peers::table::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::codec::{DecodeError, Encode as _, Reader, put_bytes};
 use meridian_core::base::name::{BUCKET_BYTES_MAX, Bucket, KEY_BYTES_MAX, Key};
@@ -15,13 +15,13 @@ use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
 /// First byte of a stream with this request.
-pub(super) const REQUEST: u8 = 2;
+pub(in crate::peers) const REQUEST: u8 = 2;
 /// Maximum bytes of a request: the longest bucket and key, each with its length. A longer one ends
 /// the connection.
 const REQUEST_BYTES_MAX: usize = BUCKET_BYTES_MAX + KEY_BYTES_MAX + 2 * 2;
 
 /// Answers a request, whose first byte has been read.
-pub(super) async fn answer(
+pub(in crate::peers) async fn answer(
     shared: Arc<PeersState>,
     mut send: SendStream,
     mut receive: RecvStream,
@@ -41,7 +41,11 @@ pub(super) async fn answer(
 }
 
 /// Asks a peer for what its replica stores for a key.
-pub(super) async fn ask(connection: &Connection, bucket: &Bucket, key: &Key) -> anyhow::Result<Inspection> {
+pub(in crate::peers) async fn ask(
+    connection: &Connection,
+    bucket: &Bucket,
+    key: &Key,
+) -> anyhow::Result<Inspection> {
     let (mut send, mut receive) = connection.open_bi().await?;
     let mut request = vec![REQUEST];
     frame::put(&mut request, &encode(bucket, key));
@@ -50,14 +54,14 @@ pub(super) async fn ask(connection: &Connection, bucket: &Bucket, key: &Key) -> 
     Inspection::from_bytes(&bytes).context("invalid inspection")
 }
 
-pub(super) fn encode(bucket: &Bucket, key: &Key) -> Vec<u8> {
+pub(in crate::peers) fn encode(bucket: &Bucket, key: &Key) -> Vec<u8> {
     let mut out = Vec::new();
     put_bytes(&mut out, bucket.as_str().as_bytes());
     put_bytes(&mut out, key.as_bytes());
     out
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<(Bucket, Key), DecodeError> {
+pub(in crate::peers) fn decode(bytes: &[u8]) -> Result<(Bucket, Key), DecodeError> {
     let mut input = Reader::new(bytes);
     let bucket = Bucket::new(input.text()?).map_err(|_| DecodeError::Invalid("bucket"))?;
     let key = Key::new(input.bytes()?).map_err(|_| DecodeError::Invalid("key"))?;

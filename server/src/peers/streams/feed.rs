@@ -3,10 +3,10 @@
 //! The node with the subscribers opens two streams on a [`detour`], each with its own id first. On
 //! one it gets the publications. On the other it tells its subscriptions, as it would to a peer.
 
-use super::quic::frame;
-use super::table::state::PeersState;
 use super::{detour, messages, topics};
 use crate::node::outbox::{Lane, Queues};
+use crate::peers::quic::frame;
+use crate::peers::table::state::PeersState;
 use anyhow::ensure;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::NodeId;
@@ -22,9 +22,9 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// The first byte of the stream of publications.
-pub(super) const PUBLICATIONS: u8 = 21;
+pub(in crate::peers) const PUBLICATIONS: u8 = 21;
 /// The first byte of the stream of subscriptions.
-pub(super) const TOPICS: u8 = 22;
+pub(in crate::peers) const TOPICS: u8 = 22;
 /// Time between two looks at the nodes that are not connected.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -36,7 +36,7 @@ struct DistantQueues<'a> {
 }
 
 /// Follows each data node for as long as only a third node reaches it.
-pub(super) async fn supervise(shared: Arc<PeersState>) {
+pub(in crate::peers) async fn supervise(shared: Arc<PeersState>) {
     let mut followed = BTreeMap::<NodeId, JoinHandle<()>>::new();
     loop {
         sleep(LOOK_INTERVAL).await;
@@ -56,7 +56,12 @@ pub(super) async fn supervise(shared: Arc<PeersState>) {
 }
 
 /// Serves one of the two streams until it ends.
-pub(super) async fn answer(shared: &PeersState, kind: u8, send: SendStream, mut receive: RecvStream) {
+pub(in crate::peers) async fn answer(
+    shared: &PeersState,
+    kind: u8,
+    send: SendStream,
+    mut receive: RecvStream,
+) {
     let cancelled = send.stopped();
     let served = async {
         let node = NodeId(receive.read_u128().await?);

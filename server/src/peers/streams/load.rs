@@ -3,20 +3,20 @@
 //! The request has the time after which samples are wanted, as 8 bytes. The answer is a frame with
 //! the samples as JSON.
 
-use super::PeersState;
-use super::quic::frame;
 use crate::load::Sample;
+use crate::peers::quic::frame;
+use crate::peers::table::state::PeersState;
 use anyhow::Context as _;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::io::AsyncReadExt as _;
 
 /// First byte of a stream with this request.
-pub(super) const REQUEST: u8 = 23;
+pub(in crate::peers) const REQUEST: u8 = 23;
 /// Maximum bytes of an answer: an hour with the longest keys. A longer one is an error.
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
 /// Answers a request, whose first byte has been read.
-pub(super) async fn answer(shared: &PeersState, mut send: SendStream, mut receive: RecvStream) {
+pub(in crate::peers) async fn answer(shared: &PeersState, mut send: SendStream, mut receive: RecvStream) {
     // The peer may have cancelled the request.
     let Ok(since_ms) = receive.read_u64().await else { return };
     let samples = shared.metrics.load.samples(since_ms);
@@ -27,7 +27,7 @@ pub(super) async fn answer(shared: &PeersState, mut send: SendStream, mut receiv
 }
 
 /// Asks a peer for its samples that end after a time.
-pub(super) async fn ask(connection: &Connection, since_ms: u64) -> anyhow::Result<Vec<Sample>> {
+pub(in crate::peers) async fn ask(connection: &Connection, since_ms: u64) -> anyhow::Result<Vec<Sample>> {
     let (mut send, mut receive) = connection.open_bi().await?;
     send.write_all(&[&[REQUEST][..], &since_ms.to_be_bytes()].concat()).await?;
     let bytes = frame::read(&mut receive, ANSWER_BYTES_MAX).await?;

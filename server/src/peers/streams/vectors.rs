@@ -1,7 +1,7 @@
 //! The answer to a peer that asks for the states of this node's replicas.
 
-use super::quic::frame;
 use crate::node::published::{ReplicaSummary, ReplicaTable};
+use crate::peers::quic::frame;
 use meridian_core::base::codec::Encode;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::shard_table::ShardTable;
@@ -20,7 +20,7 @@ pub type Vectors = ShardTable<ReplicaSummary>;
 
 /// Returns the states of all replicas. Those of a node that lacks data are out of service for its
 /// peers. They have no roots if the node lost the data.
-pub(super) fn told(replicas: &ReplicaTable, is_filling: bool, is_incomplete: bool) -> Vectors {
+pub(in crate::peers) fn told(replicas: &ReplicaTable, is_filling: bool, is_incomplete: bool) -> Vectors {
     replicas.summaries().map(|replica| ReplicaSummary {
         in_service: replica.in_service && !is_filling && !is_incomplete,
         root: replica.root.filter(|_| !is_incomplete),
@@ -29,7 +29,7 @@ pub(super) fn told(replicas: &ReplicaTable, is_filling: bool, is_incomplete: boo
     })
 }
 
-pub(super) fn encode(replicas: &Vectors) -> Vec<u8> {
+pub(in crate::peers) fn encode(replicas: &Vectors) -> Vec<u8> {
     let mut out = Vec::new();
     for (shard, replica) in replicas.iter() {
         if let Some(name) = shard.placement().filter(|_| shard.offset() == 0) {
@@ -44,7 +44,7 @@ pub(super) fn encode(replicas: &Vectors) -> Vec<u8> {
     out
 }
 
-pub(super) fn decode(mut bytes: &[u8]) -> Option<Vectors> {
+pub(in crate::peers) fn decode(mut bytes: &[u8]) -> Option<Vectors> {
     let mut ordinary = Vec::new();
     while bytes.first().is_some_and(|flags| *flags != PLACEMENT) {
         ordinary.push(decode_replica(&mut bytes)?);

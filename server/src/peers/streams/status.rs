@@ -1,11 +1,11 @@
 //! The request between peers for the state of a node, as the node itself sees it. The answer is a
 //! frame with a [`StatusReport`] as JSON.
 
-use super::PeersState;
-use super::quic::{frame, saturation};
-use super::table::claim::NameClaim;
-use super::table::{PeerStatus, PeerView};
 use crate::node::clock;
+use crate::peers::quic::{frame, saturation};
+use crate::peers::table::claim::NameClaim;
+use crate::peers::table::state::PeersState;
+use crate::peers::table::{PeerStatus, PeerView};
 use anyhow::Context as _;
 use meridian_api::cluster::{Link, NodeStatus};
 use meridian_core::base::placement_name::PlacementName;
@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// First byte of a stream with this request.
-pub(super) const REQUEST: u8 = 4;
+pub(in crate::peers) const REQUEST: u8 = 4;
 /// Maximum bytes of an answer. A longer one is an error.
 const STATUS_BYTES_MAX: usize = 256 << 10;
 /// Priority of the streams: before data, or a node behind a full link would seem to be down.
@@ -114,7 +114,7 @@ pub fn milliseconds(time: Duration) -> f64 {
 }
 
 /// Returns the state of this node.
-pub(super) fn own(shared: &PeersState) -> StatusReport {
+pub(in crate::peers) fn own(shared: &PeersState) -> StatusReport {
     let view = shared.table().view(shared.own, |_| 0);
     StatusReport { details: details(shared, &view), status: status(shared, &view) }
 }
@@ -219,7 +219,7 @@ fn status(shared: &PeersState, view: &[PeerView]) -> NodeStatus {
 }
 
 /// Answers a request, whose first byte has been read.
-pub(super) async fn answer(shared: &PeersState, mut send: SendStream) {
+pub(in crate::peers) async fn answer(shared: &PeersState, mut send: SendStream) {
     let bytes = serde_json::to_vec(&own(shared)).expect("strings and numbers are serializable");
     if send.set_priority(PRIORITY).is_ok() && frame::write(&mut send, &bytes).await.is_ok() {
         let _cancelled = send.finish();
@@ -227,7 +227,7 @@ pub(super) async fn answer(shared: &PeersState, mut send: SendStream) {
 }
 
 /// Asks a peer for its state.
-pub(super) async fn ask(connection: &Connection) -> anyhow::Result<StatusReport> {
+pub(in crate::peers) async fn ask(connection: &Connection) -> anyhow::Result<StatusReport> {
     let (mut send, mut receive) = connection.open_bi().await?;
     send.set_priority(PRIORITY)?;
     send.write_all(&[REQUEST]).await?;

@@ -7,10 +7,10 @@
 //! [`LastArrival`] ask what the node may have missed. After its confirmation, 1 and a frame with
 //! [`LaterChannels`] answer that.
 
-use super::PeersState;
-use super::quic::frame::{self, FRAME_BYTES_MAX};
 use crate::node::channels::exchange::TopicSender;
 use crate::node::channels::{LastArrival, LaterChannels, TopicChanges};
+use crate::peers::quic::frame::{self, FRAME_BYTES_MAX};
+use crate::peers::table::state::PeersState;
 use anyhow::Context as _;
 use meridian_core::base::codec::Encode as _;
 use meridian_core::base::id::{Dot, NodeId, OriginId};
@@ -21,12 +21,12 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// The first byte of the stream.
-pub(super) const REQUEST: u8 = 18;
+pub(in crate::peers) const REQUEST: u8 = 18;
 /// QUIC's priority of the stream: that of polls, because clients wait for it.
 const PRIORITY: i32 = 1;
 
 /// Tells a peer the subscriptions of this node until the connection ends.
-pub(super) async fn tell(
+pub(in crate::peers) async fn tell(
     shared: Arc<PeersState>,
     peer: NodeId,
     connection: Connection,
@@ -73,7 +73,7 @@ pub(super) async fn tell_on(
 }
 
 /// Counts the subscriptions of a peer until the stream ends.
-pub(super) async fn hear(
+pub(in crate::peers) async fn hear(
     shared: &PeersState,
     peer: NodeId,
     mut send: SendStream,
@@ -107,7 +107,7 @@ pub(super) async fn hear(
 }
 
 /// Returns the id of a publication and the number of the one before it; `None` for other messages.
-pub(super) fn numbers(message: &Message) -> Option<(Dot, u64)> {
+pub(in crate::peers) fn numbers(message: &Message) -> Option<(Dot, u64)> {
     let Message::Channel(message) = message else { return None };
     let ChannelMessage::Publish { id, previous, .. } = **message else { return None };
     Some((id, previous))
