@@ -1,7 +1,7 @@
 //! The functions of [`Peers`] with which nodes agree on the homes of Redis commands.
 
 use super::Peers;
-use super::link;
+use super::connect::link;
 use super::streams::vectors::Vectors;
 use super::streams::{announce, detour};
 use super::table::call::CallStream;

@@ -18,23 +18,20 @@
 mod config;
 #[cfg(any(test, fuzzing))]
 mod decoders;
-mod dial;
 pub(crate) mod quic;
 mod homes;
 mod streams;
 mod transfers;
-mod link;
+mod connect;
 mod members;
 mod outdated;
 mod requests;
-mod roster;
-mod search;
 mod table;
 
 pub use config::PeerConfig;
+pub use connect::dial::NO_ANSWER;
 #[cfg(any(test, fuzzing))]
 pub(crate) use decoders::DECODERS;
-pub use dial::NO_ANSWER;
 pub use members::{Member, core_role};
 pub use quic::congestion::CongestionControl;
 pub use quic::endpoint::PEER_SILENCE_MAX;
@@ -322,7 +319,7 @@ impl Peers {
     /// The peer is not connected. Nothing was sent then.
     pub async fn open_call(&self, peer: NodeId) -> anyhow::Result<CallStream> {
         let connection = self.0.table().connection(peer).context("not connected")?;
-        link::open_call(connection.open_bi().await?).await
+        connect::link::open_call(connection.open_bi().await?).await
     }
 
     /// Records the data nodes whose disks are full. They come after the others.

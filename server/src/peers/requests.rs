@@ -1,7 +1,7 @@
 //! The requests that this node sends to one peer, each on a stream of its own.
 
 use super::Peers;
-use super::link;
+use super::connect::link;
 use super::streams::status::{self, StatusReport};
 use super::streams::vectors::Vectors;
 use super::streams::{inspect, load};

@@ -1,8 +1,8 @@
 //! The search for peers: which names are looked up, and which addresses are dialled.
 
-use super::table::PeerTable;
-use super::table::addresses::{self, Target};
-use super::table::state::PeersState;
+use crate::peers::table::PeerTable;
+use crate::peers::table::addresses::{self, Target};
+use crate::peers::table::state::PeersState;
 use meridian_core::base::id::NodeId;
 use std::collections::BTreeSet;
 use std::io;

@@ -19,16 +19,17 @@
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
 
-use super::quic::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
-use super::quic::frame::{self, FRAME_BYTES_MAX};
-use super::streams::messages::{self, SendTerms};
-use super::streams::vectors::{self, Vectors};
-use super::streams::{announce, detour, feed, inspect, load, status, topics};
-use super::table::call::CallStream;
-use super::table::hello::CloseReason;
-use super::table::trust;
-use super::{Member, PeersState};
 use crate::node::outbox::{Lane, Queues};
+use crate::peers::members::Member;
+use crate::peers::quic::endpoint::{OWN_REQUESTS_MAX, REQUESTS_MAX};
+use crate::peers::quic::frame::{self, FRAME_BYTES_MAX};
+use crate::peers::streams::messages::{self, SendTerms};
+use crate::peers::streams::vectors::{self, Vectors};
+use crate::peers::streams::{announce, detour, feed, inspect, load, status, topics};
+use crate::peers::table::call::CallStream;
+use crate::peers::table::hello::CloseReason;
+use crate::peers::table::state::PeersState;
+use crate::peers::table::trust;
 use anyhow::Context as _;
 use meridian_core::base::id::NodeId;
 use meridian_core::node::Input;
@@ -45,7 +46,7 @@ const CALL: u8 = 5;
 const MEMBERS_BYTES_MAX: usize = 256 << 10;
 /// Serves a connection until it ends. Reads nothing before the sender of `peer_is_up` is dropped:
 /// then the driver knows that the peer is connected.
-pub(super) async fn serve(
+pub(in crate::peers) async fn serve(
     shared: Arc<PeersState>,
     peer: NodeId,
     name: String,
@@ -247,7 +248,7 @@ async fn answer_request(
 }
 
 /// Asks a peer for the states of its replicas.
-pub(super) async fn ask_vectors(
+pub(in crate::peers) async fn ask_vectors(
     (mut send, mut receive): (SendStream, RecvStream),
 ) -> anyhow::Result<Vectors> {
     send.write_all(&[VECTORS]).await?;
@@ -256,7 +257,9 @@ pub(super) async fn ask_vectors(
 }
 
 /// Begins a call on a new stream.
-pub(super) async fn open_call((mut send, receive): (SendStream, RecvStream)) -> anyhow::Result<CallStream> {
+pub(in crate::peers) async fn open_call(
+    (mut send, receive): (SendStream, RecvStream),
+) -> anyhow::Result<CallStream> {
     send.write_all(&[CALL]).await?;
     Ok(tokio::io::join(receive, send))
 }

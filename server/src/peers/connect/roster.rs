@@ -4,16 +4,16 @@
 //! passed on. Its entry stays until another member needs the room, so commands still know its name.
 
 use super::link;
-use super::members::Member;
-use super::table::PeerTable;
-use super::table::state::PeersState;
+use crate::peers::members::Member;
+use crate::peers::table::PeerTable;
+use crate::peers::table::state::PeersState;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::NodeId;
 use std::collections::BTreeSet;
 
 impl PeersState {
     /// Returns the gateways that have departed.
-    pub(super) fn departed(&self, table: &PeerTable) -> BTreeSet<NodeId> {
+    pub(in crate::peers) fn departed(&self, table: &PeerTable) -> BTreeSet<NodeId> {
         let membership = self.node.membership();
         let Some(map) = membership.map() else {
             return BTreeSet::new();

@@ -1,12 +1,13 @@
 //! Connecting to peers: dialling, accepting, and the handshake.
 
-use super::quic::frame;
-use super::streams::messages::SendTerms;
-use super::table::Link;
-use super::table::addresses::Target;
-use super::table::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
-use super::table::trust;
-use super::{PeersState, link};
+use super::link;
+use crate::peers::quic::frame;
+use crate::peers::streams::messages::SendTerms;
+use crate::peers::table::Link;
+use crate::peers::table::addresses::Target;
+use crate::peers::table::hello::{CloseReason, Greeting, HELLO_BYTES_MAX};
+use crate::peers::table::state::PeersState;
+use crate::peers::table::trust;
 use meridian_core::base::id::NodeId;
 use meridian_core::message::Message;
 use meridian_core::node::Input;
@@ -58,7 +59,7 @@ impl HandshakeError {
 
 impl PeersState {
     /// Dials the members that are not connected, and the addresses of `--join`.
-    pub(super) fn dial_all(self: &Arc<Self>) {
+    pub(in crate::peers) fn dial_all(self: &Arc<Self>) {
         let mut table = self.table();
         table.close_silent();
         let unlisted = table.unlisted();
@@ -167,7 +168,7 @@ impl PeersState {
     }
 
     /// Accepts the connection of a peer that has dialled, or refuses it.
-    pub(super) async fn accept(self: Arc<Self>, incoming: Incoming) {
+    pub(in crate::peers) async fn accept(self: Arc<Self>, incoming: Incoming) {
         let from = incoming.remote_address();
         let outcome = match timeout(HANDSHAKE_TIME_MAX, self.try_accept(incoming)).await {
             // The peer has closed it, because there is another connection.
