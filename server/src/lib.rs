@@ -26,9 +26,7 @@ pub mod peers;
 
 // -- clients --------------------------------------------------------------------------------------
 pub mod token;
-pub mod line;
-pub mod saved_stream;
-pub mod elements;
+pub mod saved;
 pub mod auth;
 pub mod net;
 pub mod service;

@@ -6,7 +6,7 @@ use super::caller::{Caller, Right};
 use super::denial::Denial;
 use super::grant::{Grant, check_name, check_rate};
 use super::table;
-use crate::line::raw;
+use crate::saved::line::raw;
 use meridian_api::backup::RestoredToken;
 use meridian_api::error::Code;
 use serde_json::value::RawValue;

@@ -1,6 +1,6 @@
 //! Values as JSON.
 
-use crate::elements;
+use crate::saved::elements;
 use meridian_api::name;
 use meridian_api::sorted::ScoredMember;
 use meridian_api::value::Embedded;

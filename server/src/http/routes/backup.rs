@@ -7,7 +7,7 @@ use crate::http::exchange::Exchange;
 use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::RestoreAction;
 use crate::http::{body, consistency, names};
-use crate::line::ExportLine;
+use crate::saved::line::ExportLine;
 use crate::service::backup::STALL_TIME_MAX;
 use crate::service::reply::FeedEvent;
 use crate::service::request::CallOptions;

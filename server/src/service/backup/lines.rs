@@ -1,8 +1,8 @@
 //! The lines of a part. A thread makes them from a snapshot, as fast as the client reads.
 
-use crate::elements;
-use crate::line::{ExportLine, raw};
-use crate::saved_stream;
+use crate::saved::elements;
+use crate::saved::line::{ExportLine, raw};
+use crate::saved::saved_stream;
 use crate::service::error::ServiceError;
 use crate::service::reply::{Feed, FeedEvent};
 use crate::service::state::Service;

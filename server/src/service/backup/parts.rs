@@ -2,9 +2,9 @@
 
 use super::lines::produce;
 use crate::auth::Caller;
-use crate::line::ExportLine;
 use crate::node::clock;
 use crate::peers::PeerStatus;
+use crate::saved::line::ExportLine;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::call_frame;

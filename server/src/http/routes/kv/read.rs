@@ -2,13 +2,13 @@
 
 use super::request::{KvRequest, SKIP_LARGE, refuse, set_context};
 use super::{sorted, waiting};
-use crate::elements;
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_body};
 use crate::http::consistency;
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
 use crate::http::names::{self, pointer, pointer_name, pointer_text};
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
+use crate::saved::elements;
 use crate::service::Service;
 use crate::service::reply::{Found, ReadReply, Served};
 use crate::service::request::{CallOptions, ReadCall};

@@ -3,7 +3,6 @@
 use super::read::{raw, value_answer};
 use super::request::{KvRequest, check_overwrite, refuse, set_context};
 use super::waiting;
-use crate::elements;
 use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, json, no_content, with_body};
 use crate::http::exchange::Exchange;
 use crate::http::idempotency::{self, DUPLICATE};
@@ -12,6 +11,7 @@ use crate::http::parameters::Parameters;
 use crate::http::routes::operations;
 use crate::http::{body, consistency};
 use crate::net::budget::Share;
+use crate::saved::elements;
 use crate::service::Service;
 use crate::service::error::ServiceError;
 use crate::service::reply::{Reached, Served, WriteReply};

@@ -3,7 +3,7 @@
 use super::shapes::{described, named, object, words};
 use crate::auth::Grant;
 use crate::http::routes::{batch, buckets, cluster, inspect, kv, operations, strong};
-use crate::line::ExportLine;
+use crate::saved::line::ExportLine;
 use crate::service::admin::{ClusterLoad, PlanReply, StatusReply};
 use crate::service::request::LIMIT_MAX;
 use meridian_api::listing::{KeyEntry, KeyPage};

@@ -1,9 +1,9 @@
 //! The operations on lists and streams, and `restore`.
 
 use super::json::{JsonOperation, invalid, value_of};
-use crate::elements::{entry_fields, entry_id, item_id, restored};
 use crate::http::answer::ApiError;
 use crate::http::names::key_type;
+use crate::saved::elements::{entry_fields, entry_id, item_id, restored};
 use meridian_api::input;
 use meridian_core::causal::cell::Blob;
 use meridian_core::replica::write::Write;

@@ -3,7 +3,7 @@
 //! It has the form of the HTTP API. But many binary fields take several times their size in JSON,
 //! and such an entry would not fit into a request. It is saved as its stored bytes, in base64.
 
-use crate::line::raw;
+use crate::saved::line::raw;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use meridian_api::elements::{GroupRecord, NamedValues, StreamEntry, StreamPage};

@@ -1,6 +1,6 @@
 //! The newer types between core and JSON: for answers, backups and imports.
 
-use crate::saved_stream;
+use crate::saved::saved_stream;
 use meridian_api::elements::{self as json, ListItem, NamedValues, Registers};
 use meridian_api::name::{from_text, to_text};
 use meridian_api::value::{DEPTH_MAX, Embedded, depth};

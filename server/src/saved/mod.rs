@@ -1,0 +1,5 @@
+//! The formats of exports and backups.
+
+pub mod line;
+pub mod saved_stream;
+pub mod elements;
