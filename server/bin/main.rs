@@ -1,8 +1,8 @@
 //! The binary `meridian`: runs one command and returns its exit code.
 
 use clap::ArgMatches;
-use meridian_cli::cli::{self, Environment, Terminal, gate};
 use meridian_cli::dev;
+use meridian_cli::{self as cli, Environment, Terminal, gate};
 use meridian_server::config::{self, ConfigError, Settings};
 use meridian_server::run;
 use std::env;

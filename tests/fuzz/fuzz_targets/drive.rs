@@ -57,7 +57,7 @@ struct Ran {
 
 /// Returns all targets of the kit, the command line and the server. The slowest come first.
 pub(crate) fn targets() -> Vec<Target> {
-    let shell = meridian_cli::cli::decoders::all().into_iter().chain(decoders::all());
+    let shell = meridian_cli::decoders::all().into_iter().chain(decoders::all());
     let shell = shell.map(|Decoder { name, check, seeds, memory_per_byte }| Target {
         name,
         check,

@@ -1,0 +1,116 @@
+//! `meridian backup list`: the backups in a folder. It reads only their descriptions.
+
+use super::manifest::Manifest;
+use super::place::{self, BackupPlace, reason};
+use crate::table::{Cell, Column, TextTable};
+use crate::terminal::{Format, escape_line};
+use crate::{CliError, Environment};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use futures_util::{StreamExt as _, stream};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// Number of folders that are read at the same time.
+const FOLDERS_AT_ONCE: usize = 8;
+
+/// A folder that may hold a backup.
+pub(super) struct ListedFolder {
+    pub(super) name: String,
+    pub(super) place: BackupPlace,
+    pub(super) bytes: u64,
+    /// The manifest of a backup that was complete, or the reason why the folder has none.
+    pub(super) manifest: Result<Manifest, String>,
+    /// A file that the backup has lost since.
+    pub(super) missing: Option<String>,
+}
+
+/// Returns the command-line definition.
+pub(super) fn command() -> Command {
+    let json =
+        Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON, even on a terminal");
+    Command::new("list")
+        .about("Lists the backups in a folder, oldest first")
+        .args(place::arguments(Arg::new("PLACE").help("Folder whose subfolders are backups")))
+        .arg(json)
+        .after_help("Examples:\n  meridian backup list backups")
+}
+
+/// Runs the command.
+pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
+    let root = BackupPlace::of(matches)?;
+    root.check().map_err(|cause| unlisted(&root, &cause))?;
+    let mut folders = folders(&root).await?;
+    folders.extend(Some(ListedFolder::read(".".into(), root).await).filter(|own| own.manifest.is_ok()));
+    folders.sort_by_key(|folder| folder.manifest.as_ref().ok().map(|manifest| manifest.began.clone()));
+    let text = match environment.format(matches) {
+        Format::Json => folders.iter().map(ListedFolder::line).collect(),
+        Format::Text(_) if folders.is_empty() => "no backups\n".into(),
+        Format::Text(terminal) => {
+            let columns = vec![
+                Column::left("FOLDER"),
+                Column::left("BEGAN"),
+                Column::right("MB"),
+                Column::left("STATE"),
+            ];
+            TextTable::new(terminal, columns).lines(folders.iter().map(ListedFolder::row).collect())
+        }
+    };
+    environment.write(text).map(drop)
+}
+
+/// Returns the folders in a place that have files, by name.
+pub(super) async fn folders(root: &BackupPlace) -> Result<Vec<ListedFolder>, CliError> {
+    let (names, _) = root.list().await.map_err(|error| unlisted(root, &reason(&error)))?;
+    let read = async |name: String| {
+        let place = root.inner(&name);
+        let is_empty = place.list().await.is_ok_and(|(_, files)| files.values().all(|bytes| *bytes == 0));
+        if is_empty { None } else { Some(ListedFolder::read(name, place).await) }
+    };
+    Ok(stream::iter(names).map(read).buffered(FOLDERS_AT_ONCE).filter_map(std::future::ready).collect().await)
+}
+
+fn unlisted(place: &BackupPlace, cause: &str) -> CliError {
+    CliError::Failed(escape_line(&format!("cannot list {}: {cause}", place.name)))
+}
+
+impl ListedFolder {
+    pub(super) async fn read(name: String, place: BackupPlace) -> ListedFolder {
+        let (files, manifest) = match place.list().await {
+            Ok((_, files)) => (files, Manifest::read(&place).await.map(|(manifest, _)| manifest)),
+            Err(error) => (BTreeMap::new(), Err(reason(&error))),
+        };
+        let mut wanted = manifest.iter().flat_map(|it| it.parts.iter().map(|part| it.file_of(part)));
+        let missing = wanted.find(|file| !files.contains_key(file));
+        ListedFolder { name, place, bytes: files.values().sum(), manifest, missing }
+    }
+
+    /// Returns the manifest of a complete backup, or the reason why the folder has none.
+    pub(super) fn complete(&self) -> Result<&Manifest, String> {
+        let manifest = self.manifest.as_ref()?;
+        self.missing.as_ref().map_or(Ok(manifest), |file| Err(format!("{file} is missing")))
+    }
+
+    fn line(&self) -> String {
+        let ListedFolder { place, bytes, .. } = self;
+        let line = match self.complete() {
+            Ok(manifest) => json!({
+                "folder": place.name, "complete": true, "bytes": bytes, "began": manifest.began,
+                "consistency": manifest.consistency, "compressed": manifest.is_compressed(),
+                "placement": manifest.placement,
+            }),
+            Err(cause) => json!({"folder": place.name, "complete": false, "bytes": bytes, "cause": cause}),
+        };
+        format!("{line}\n")
+    }
+
+    fn row(&self) -> Vec<Cell> {
+        let (began, state) = match self.complete() {
+            Ok(manifest) => (
+                &manifest.began[..],
+                format!("complete, at the level {}{}", manifest.consistency, manifest.scope()),
+            ),
+            Err(cause) => ("", cause),
+        };
+        [&self.name, began, &format!("{:.1}", self.bytes as f64 / 1e6), &state].map(Cell::new).into()
+    }
+}

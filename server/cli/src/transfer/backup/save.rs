@@ -1,0 +1,261 @@
+//! One backup: fetches the parts of a backup from a cluster, and writes them as files.
+
+use super::compression::Packer;
+use super::contents::BackupContents;
+use super::manifest::{CHECKSUMS, Checksums, MANIFEST, Manifest, format_checksums};
+use super::part::{PartItem, PartParser, checksum, hexadecimal};
+use super::place::{BackupPlace, NewFile, is_missing, reason};
+use super::s3;
+use crate::args::{flag, one};
+use crate::terminal::escape_line;
+use crate::transfer::background::{progress, unless_interrupted};
+use crate::{CliError, Environment, admin};
+use bytes::Bytes;
+use clap::{Arg, ArgMatches};
+use futures_util::{StreamExt as _, stream};
+use indicatif::ProgressBar;
+use meridian_api::backup::{BACKUP, BackupParts, PART_ROOT, TOKENS_PART};
+use meridian_api::placements::NO_PLACEMENT;
+use meridian_client::{Client, Code, Download, Method, Request};
+use ring::digest::{Context, SHA256};
+use std::cell::RefCell;
+use std::io;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Number of parts that are fetched at the same time.
+const PARTS_AT_ONCE: usize = 4;
+/// Number of times that a part is begun if it breaks off. Then the backup fails.
+const ATTEMPTS_MAX: u32 = 5;
+
+/// Number of files that are deleted at the same time.
+pub(super) const DELETES_AT_ONCE: usize = 16;
+
+const TAKEN: &str = "another backup has begun in this folder";
+
+/// A backup that is being written.
+struct NewBackup<'a> {
+    client: &'a Client,
+    place: &'a BackupPlace,
+    manifest: &'a Manifest,
+    /// The query with the level.
+    level: String,
+    bar: ProgressBar,
+    /// The content of the manifest. The folder belongs to the backup whose manifest it has.
+    described: Bytes,
+    /// The other files that were begun.
+    files: RefCell<Vec<String>>,
+}
+
+/// Returns the option `--consistency`.
+pub(super) fn level_argument(help: &'static str) -> Arg {
+    let level = Arg::new("consistency").long("consistency").value_name("LEVEL").help(help);
+    level.value_parser(["all", "quorum", "region_quorum", "local"]).default_value("all")
+}
+
+/// Returns the query for `--consistency`. A node waits for a third of `--timeout`.
+pub(super) fn level_query(matches: &ArgMatches) -> String {
+    let level = one::<String>(matches, "consistency").expect("it has a default");
+    let timeout = one::<Duration>(matches, "timeout").expect("it has a default");
+    format!("?consistency={level}&timeout={}ms", (timeout / 3).as_millis().clamp(1, 60_000))
+}
+
+/// Asks the cluster for its parts, and returns the manifest of a backup that begins now.
+pub(super) async fn describe(
+    matches: &ArgMatches,
+    environment: &Environment<'_>,
+    is_of_series: bool,
+) -> Result<Manifest, CliError> {
+    let client = admin::access(matches, environment).await?.client(matches, environment)?;
+    let named = one::<String>(matches, "placement");
+    let placement =
+        named.clone().or_else(|| flag(matches, "without-placements").then(|| NO_PLACEMENT.into()));
+    let path =
+        placement.as_ref().map_or(BACKUP.into(), |placement| format!("{BACKUP}?placement={placement}"));
+    let list = client.send(Request::new(Method::GET, path)).await?;
+    let BackupParts { mut parts, cluster, .. } =
+        serde_json::from_slice(&list.body).map_err(|_| CliError::unexpected_response())?;
+    parts.retain(|part| part != TOKENS_PART || !flag(matches, "without-tokens"));
+    let consistency = one(matches, "consistency").expect("it has a default");
+    let mut manifest = Manifest::new(consistency, parts, flag(matches, "compress"))?;
+    // A series must not delete the backups of other data in its folder.
+    manifest.series =
+        is_of_series.then(|| cluster + &named.map(|name| format!("@{name}")).unwrap_or_default());
+    manifest.placement = placement;
+    manifest.has_valid_parts().then_some(manifest).ok_or_else(CliError::unexpected_response)
+}
+
+/// Makes a backup in an empty folder. After an error it deletes its files.
+pub(super) async fn save(
+    matches: &ArgMatches,
+    environment: &Environment<'_>,
+    place: &BackupPlace,
+    manifest: &Manifest,
+) -> Result<BackupContents, CliError> {
+    let failed =
+        |cause: String| CliError::Failed(escape_line(&format!("cannot back up to {}: {cause}", place.name)));
+    place.prepare().await.map_err(|error| failed(reason(&error)))?;
+    // A node may restart meanwhile.
+    let client = &admin::access(matches, environment).await?.patient_client(matches, environment)?;
+    let (level, bar) = (level_query(matches), progress("saved", None));
+    let described = serde_json::to_vec_pretty(&manifest).expect("a manifest is plain data").into();
+    let backup = NewBackup { client, place, manifest, level, bar, described, files: RefCell::default() };
+    let written = unless_interrupted(async { backup.write().await.map_err(CliError::Failed) }).await;
+    match written.map_err(|error| error.to_string()) {
+        Ok(contents) => Ok(contents),
+        Err(cause) => {
+            let removed = unless_interrupted(async {
+                let removed = timeout(s3::RETRY_TIME, backup.remove()).await;
+                removed.map_err(io::Error::from).flatten().map_err(|error| CliError::Failed(reason(&error)))
+            });
+            Err(failed(match removed.await {
+                Ok(()) => format!("{cause}. No files were kept"),
+                Err(error) => format!("{cause}. The incomplete files cannot be deleted: {error}"),
+            }))
+        }
+    }
+}
+
+impl NewBackup<'_> {
+    async fn write(&self) -> Result<BackupContents, String> {
+        self.claim().await?;
+        let mut sums = Checksums::from([(MANIFEST.into(), checksum(&self.described))]);
+        let mut contents = BackupContents::default();
+        let mut saved =
+            stream::iter(&self.manifest.parts).map(|part| self.save(part)).buffer_unordered(PARTS_AT_ONCE);
+        while let Some((file, sum, part)) = saved.next().await.transpose()? {
+            sums.insert(file, sum);
+            contents.add(part);
+        }
+        let unwritten = |error| format!("cannot write {CHECKSUMS}: {}", reason(&error));
+        if !self.owns_folder().await.map_err(unwritten)? {
+            return Err(TAKEN.into());
+        }
+        self.files.borrow_mut().push(CHECKSUMS.into());
+        self.place.put(CHECKSUMS, format_checksums(&sums).into()).await.map_err(unwritten).map(|()| contents)
+    }
+
+    /// Writes the manifest, unless another backup has been faster.
+    async fn claim(&self) -> Result<(), String> {
+        let unwritten = |error| format!("cannot write {MANIFEST}: {}", reason(&error));
+        match self.place.put_new(MANIFEST, self.described.clone()).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => self.bar.suspend(|| {
+                eprintln!(
+                    "meridian: warning: the S3 server has no conditional writes, so two backups that begin in one \
+                     folder at the same time can damage each other"
+                );
+            }),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+            Err(error) => return Err(unwritten(error)),
+        }
+        if self.owns_folder().await.map_err(unwritten)? { Ok(()) } else { Err(TAKEN.into()) }
+    }
+
+    async fn owns_folder(&self) -> io::Result<bool> {
+        match self.place.read(MANIFEST, 0).await {
+            Err(error) if is_missing(&error) => Ok(false),
+            read => Ok(read?.0 == self.described),
+        }
+    }
+
+    /// Saves a part. Returns the name of its file, its checksum and its sums.
+    async fn save(&self, part: &str) -> Result<(String, String, BackupContents), String> {
+        let file = self.manifest.file_of(part);
+        let unwritten = |error| format!("cannot write {file}: {}", reason(&error));
+        let mut attempt = 1;
+        loop {
+            let download = self.begin(part).await?;
+            let mut output = self.place.create(&file).map_err(unwritten)?;
+            self.files.borrow_mut().push(file.clone());
+            let cause = match self.copy(&file, download, &mut output).await.map_err(unwritten)? {
+                Ok((sum, contents)) => {
+                    output.finish().await.map_err(unwritten)?;
+                    return Ok((file, sum, contents));
+                }
+                Err(cause) => cause,
+            };
+            output.abandon().await.map_err(unwritten)?;
+            if attempt == ATTEMPTS_MAX {
+                return Err(format!("cannot read the part {part}: {cause}"));
+            }
+            tokio::time::sleep(Duration::from_millis(250 << attempt)).await;
+            attempt += 1;
+        }
+    }
+
+    async fn begin(&self, part: &str) -> Result<Download, String> {
+        let request = Request::new(Method::GET, format!("{PART_ROOT}{part}{}", self.level));
+        self.client.download(request).await.map_err(|error| {
+            let advice = match error.code() {
+                Some(Code::Unauthorized | Code::Forbidden) if part == TOKENS_PART => {
+                    ". The cluster has access tokens: give --data-dir, --token-file with that of an administrator, or --without-tokens"
+                }
+                Some(Code::LevelUnreachable | Code::NoMajority) => {
+                    ". With a lower --consistency, the backup may lack the last writes of the nodes that are away"
+                }
+                _ => "",
+            };
+            format!("{error}{advice}")
+        })
+    }
+
+    /// Writes a part while it checks its lines. The inner error is of the node or the connection.
+    async fn copy(
+        &self,
+        file: &str,
+        mut download: Download,
+        output: &mut NewFile<'_>,
+    ) -> io::Result<Result<(String, BackupContents), String>> {
+        let (mut parser, mut contents) = (PartParser::new(), BackupContents::default());
+        let (mut packer, mut digest) =
+            (self.manifest.is_compressed().then(Packer::default), Context::new(&SHA256));
+        let mut has_ended = false;
+        while !has_ended {
+            let bytes = match download.next().await {
+                Ok(bytes) => bytes,
+                Err(error) => return Ok(Err(error.to_string())),
+            };
+            has_ended = bytes.is_none();
+            parser.push(bytes.as_deref().unwrap_or_default());
+            if let Err(cause) = self.count(file, &mut parser, &mut contents) {
+                return Ok(Err(cause));
+            }
+            let stored: Bytes = match (bytes, &mut packer) {
+                (Some(bytes), Some(packer)) => packer.pack(&bytes)?.into(),
+                (Some(bytes), None) => bytes,
+                (None, _) => packer.take().map(Packer::finish).transpose()?.unwrap_or_default().into(),
+            };
+            digest.update(&stored);
+            contents.bytes += stored.len() as u64;
+            output.write(stored).await?;
+        }
+        Ok(parser.finish().map(|()| (hexadecimal(digest), contents)))
+    }
+
+    fn count(
+        &self,
+        file: &str,
+        parser: &mut PartParser,
+        contents: &mut BackupContents,
+    ) -> Result<(), String> {
+        while let Some(item) = parser.next_item()? {
+            self.bar.inc(u64::from(matches!(item, PartItem::Record(_))));
+            contents.count(file, item);
+        }
+        Ok(())
+    }
+
+    /// Deletes the files of a backup that has failed, so that the command can be repeated. In the
+    /// folder of another backup it deletes nothing.
+    async fn remove(self) -> io::Result<()> {
+        let ended = self.place.end_writes().await;
+        if !self.owns_folder().await? {
+            return ended;
+        }
+        let files = self.files.take();
+        let deleted = stream::iter(files.iter().rev()).map(|file| self.place.delete(file));
+        deleted.buffered(DELETES_AT_ONCE).fold(Ok(()), async |all, one| all.and(one)).await?;
+        self.place.delete(MANIFEST).await.and(ended)
+    }
+}

@@ -1,0 +1,45 @@
+//! The limits of a cluster, which an import or a restore checks before its first write.
+
+use crate::CliError;
+use meridian_api::limits::{LIMITS, WriteLimits};
+use meridian_client::{Client, Code, Method, Request};
+
+/// The limits of the node that gets the writes. A node of an earlier release tells none.
+#[derive(Default)]
+pub(super) struct NodeLimits(Option<WriteLimits>);
+
+impl NodeLimits {
+    pub(super) async fn ask(client: &Client) -> Result<NodeLimits, CliError> {
+        match client.send(Request::new(Method::GET, LIMITS)).await {
+            Err(error) if error.code() == Some(Code::PathNotFound) => Ok(NodeLimits(None)),
+            answer => serde_json::from_slice(&answer?.body)
+                .map(NodeLimits)
+                .map_err(|_| CliError::unexpected_response()),
+        }
+    }
+
+    /// Checks the length of a value.
+    pub(super) fn check_value(&self, bytes: usize) -> Result<(), String> {
+        match self.0.as_ref().map(|limits| limits.value_bytes_max) {
+            Some(max) if bytes as u64 > max => Err(format!(
+                "the value has {bytes} bytes, and the limit is {max}: start the nodes with a higher --value-bytes-max"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the nodes take writes, and strong keys of that size. Full disks would still take
+    /// the deletion of the keys that are to be replaced.
+    pub(super) fn check_room(&self, strong_bytes: u64) -> Result<(), String> {
+        match self.0 {
+            Some(WriteLimits { disk_full: true, .. }) => {
+                Err("the disk of the node is nearly full: make room, or use another node".into())
+            }
+            Some(WriteLimits { strong_bytes_max: Some(max), .. }) if strong_bytes > max => Err(format!(
+                "the strong keys need about {strong_bytes} bytes, and the limit is {max}: start the nodes with a \
+                 higher --strong-bytes-max"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
