@@ -49,6 +49,23 @@ const NOWHERE: [&str; 7] = [
 
 /// Words that say nothing at the beginning of a doc comment.
 const POOR_OPENINGS: [&str; 7] = ["What", "Whether", "Who", "How", "Of", "Where", "That"];
+/// Directories whose `lib.rs` or `mod.rs` lists the modules in reading order.
+const ORDERED: [&str; 14] = [
+    "server/core/src",
+    "server/core/src/base",
+    "server/core/src/value",
+    "server/core/src/causal",
+    "server/core/src/store",
+    "server/core/src/query",
+    "server/core/src/cluster",
+    "server/core/src/message",
+    "server/src/peers",
+    "server/src/peers/quic",
+    "server/src/peers/table",
+    "server/src/peers/streams",
+    "server/src/peers/connect",
+    "server/src/saved",
+];
 /// Directories that hold one crate each.
 const CRATES: [&str; 10] = [
     "server/cli/src",
@@ -66,14 +83,19 @@ const CRATES: [&str; 10] = [
 // -- the rules, applied to the repository ------------------------------------------------
 
 #[test]
-fn a_module_of_core_uses_only_modules_above_it() {
-    let order = modules_in_order(&read("server/core/src/lib.rs"));
-    assert!(order.len() > 10, "the modules of lib.rs were found: {order:?}");
-    check(&rust_files("server/core/src"), |path, text| {
-        let module = path.strip_prefix("server/core/src").ok().and_then(|path| path.iter().next());
-        let module = module.and_then(|name| name.to_str()).unwrap_or_default().trim_end_matches(".rs");
-        names_upward(&order, module, text)
-    });
+fn a_module_uses_only_modules_above_it() {
+    for folder in ORDERED {
+        let (sources, inner) = folder.split_once("/src").expect("the folder is in a crate");
+        let head = if inner.is_empty() { "lib.rs" } else { "mod.rs" };
+        let order = modules_in_order(&read(format!("{sources}/src{inner}/{head}")));
+        assert!(order.len() > 2, "the modules of {folder} were found: {order:?}");
+        let prefix = format!("crate{}::", inner.replace('/', "::"));
+        check(&rust_files(folder), |path, text| {
+            let module = path.strip_prefix(folder).ok().and_then(|path| path.iter().next());
+            let module = module.and_then(|name| name.to_str()).unwrap_or_default().trim_end_matches(".rs");
+            names_upward(&order, &prefix, module, text)
+        });
+    }
 }
 
 #[test]
@@ -182,9 +204,11 @@ fn a_type_name_occurs_once_in_a_crate() {
 
 #[test]
 fn using_a_module_below_is_noticed() {
-    let order = modules_in_order("//! pub mod no;\npub mod id;\nmod cell;\n// pub mod no;\npub mod node;\n");
+    let order = modules_in_order(
+        "//! pub mod no;\npub mod id;\npub(super) mod cell;\n// pub mod no;\npub mod node;\n",
+    );
     assert_eq!(order, ["id", "cell", "node"]);
-    let lines = |text: &str| lines_of(&names_upward(&order, "cell", text));
+    let lines = |text: &str| lines_of(&names_upward(&order, "crate::", "cell", text));
     assert_eq!(lines("//! x\nuse crate::id::Dot;\nuse crate::cell::Cell;\n"), []);
     assert_eq!(lines("use crate::id::Dot;\nuse crate::node::Node;\n"), [2]);
     assert_eq!(lines("use crate::{\n    id::Dot,\n    node::{Node, Now},\n};\nfn f() {}\n"), [1]);
@@ -193,7 +217,9 @@ fn using_a_module_below_is_noticed() {
     assert_eq!(lines("//! [`crate::node`]\n/// crate::node\nfn f() {} // crate::node\n"), []);
     assert_eq!(lines("let text = \"// \"; crate::node::f();\n"), [1]);
     assert_eq!(lines("use crate::node_id;\n"), [1], "a module that lib.rs does not name");
-    assert_eq!(lines_of(&names_upward(&order, "lib", "pub use crate::node;\n")), []);
+    assert_eq!(lines_of(&names_upward(&order, "crate::", "lib", "pub use crate::node;\n")), []);
+    let in_folder = "use crate::base::id;\nuse crate::base::{Item, node};\nuse crate::node;\n";
+    assert_eq!(lines_of(&names_upward(&order, "crate::base::", "cell", in_folder)), [2]);
 }
 
 #[test]
@@ -307,23 +333,24 @@ impl Violation {
     }
 }
 
-/// Returns the modules of a `lib.rs`, in order.
+/// Returns the modules of a `lib.rs` or `mod.rs`, in order.
 fn modules_in_order(lib: &str) -> Vec<String> {
     let declared = lib.lines().filter_map(|line| {
         let line = code(line).trim();
-        line.strip_prefix("pub ").unwrap_or(line).strip_prefix("mod ")?.strip_suffix(';')
+        let line = if line.starts_with("pub") { line.split_once(' ')?.1 } else { line };
+        line.strip_prefix("mod ")?.strip_suffix(';')
     });
     declared.map(String::from).collect()
 }
 
-/// Finds uses of modules that `lib.rs` declares below this one. The rule includes the tests of a
-/// module. `lib.rs` itself may use every module.
-fn names_upward(order: &[String], module: &str, text: &str) -> Vec<Violation> {
+/// Finds uses of modules that are declared below this one. `prefix` is the path of their parent,
+/// which may use every module. The rule includes the tests of a module.
+fn names_upward(order: &[String], prefix: &str, module: &str, text: &str) -> Vec<Violation> {
     let own = order.iter().position(|name| name == module).unwrap_or(order.len());
     let allowed = |name: &str| order.iter().position(|known| known == name).is_some_and(|place| place <= own);
     let code: String = text.lines().map(|line| code(line).to_owned() + "\n").collect();
     let mut violations = Vec::new();
-    for (start, path) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+    for (start, path) in code.match_indices(prefix).chain(code.match_indices("super::")) {
         let standing_alone =
             !code[..start].ends_with(|before: char| before.is_alphanumeric() || before == '_');
         let names = first_names(&code[start + path.len()..]);
@@ -336,7 +363,7 @@ fn names_upward(order: &[String], module: &str, text: &str) -> Vec<Violation> {
         violations.extend(bad.map(|name| {
             Violation::new(
                 place,
-                format_args!("`{module}` uses `{path}{name}`, which lib.rs does not declare above it"),
+                format_args!("`{module}` uses `{path}{name}`, which is not declared above it"),
             )
         }));
     }

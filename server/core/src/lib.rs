@@ -10,25 +10,16 @@
 
 extern crate alloc;
 
-// -- values ---------------------------------------------------------------------------------------
 pub mod base;
 pub mod value;
 pub mod causal;
-
-// -- one replica ----------------------------------------------------------------------------------
 pub mod store;
 pub mod types;
 pub mod replica;
 pub mod query;
 pub mod repair;
-
-// -- the cluster ----------------------------------------------------------------------------------
 pub mod cluster;
 pub mod strong;
-
-// -- the node -------------------------------------------------------------------------------------
 pub mod message;
 pub mod node;
-
-// -- data of an earlier release -------------------------------------------------------------------
 pub mod migration;

@@ -14,19 +14,21 @@
 //!   delay a reconnection.
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
 //!   stops reading from peers.
+//!
+//! The modules are listed in reading order.
 
-mod config;
-#[cfg(any(test, fuzzing))]
-mod decoders;
-pub(crate) mod quic;
-mod homes;
-mod streams;
-mod transfers;
-mod connect;
 mod members;
+pub(crate) mod quic;
+mod table;
+mod streams;
+mod connect;
+mod config;
+mod homes;
 mod outdated;
 mod requests;
-mod table;
+mod transfers;
+#[cfg(any(test, fuzzing))]
+mod decoders;
 
 pub use config::PeerConfig;
 pub use connect::dial::NO_ANSWER;
