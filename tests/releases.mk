@@ -32,5 +32,5 @@ $(PREVIOUS_DIRECTORY)/Cargo.toml:
 
 # With today's build script of RocksDB, the compiled library comes from the cache.
 $(PREVIOUS_DIRECTORY)/target/release/meridian: | .setup $(PREVIOUS_DIRECTORY)/Cargo.toml
-	cp server/rocksdb/build.rs "$(PREVIOUS_DIRECTORY)/server/rocksdb/"
+	cp --parents server/rocksdb/*.rs server/src/config/memory_limit.rs "$(PREVIOUS_DIRECTORY)"
 	cd "$(PREVIOUS_DIRECTORY)" && cargo build --release --locked --target-dir target --package meridian --bin meridian

@@ -1,7 +1,7 @@
 //! A type of your own: two devices edit a shopping list offline, and merge it at different nodes.
 //!
 //! Start three nodes with `make dev`, then run
-//! `cargo run --release -p meridian-client --example offline`.
+//! `cargo run -p meridian-client --example offline`.
 
 use meridian_client::crdts::{CmRDT as _, CvRDT, Orswot};
 use meridian_client::{Client, Error, Level};

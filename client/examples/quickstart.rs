@@ -1,7 +1,7 @@
 //! A tour of the client. Start three nodes with `make dev`, and in a second terminal:
 //!
 //! ```text
-//! cargo run --release -p meridian-client --example quickstart
+//! cargo run -p meridian-client --example quickstart
 //! ```
 //!
 //! Set `MERIDIAN_ENDPOINTS=http://host:port,http://host:port` to use other nodes, and

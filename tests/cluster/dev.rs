@@ -22,20 +22,20 @@ fn is_ready(http: &str) -> bool {
     answer.is_ok_and(|answer| answer.status == 200)
 }
 
-/// Returns the command for an example of the client. `make test` has built them all; cargo would
+/// Returns the command for an example of the client. `make check` has built them all; cargo would
 /// compile their dependencies again, with fewer features.
 fn example(name: &str) -> Program {
     if let Some(built) = std::env::var_os("BUILT_EXAMPLES") {
         return Program::new(Path::new(&built).join(name));
     }
     let cargo = Program::new(std::env::var_os("CARGO").expect("cargo runs the tests"));
-    cargo.words("run --release --quiet -p meridian-client --example").arg(name)
+    cargo.words("run --quiet -p meridian-client --example").arg(name)
 }
 
 /// Returns the output of the quickstart as the docs show it.
 fn printed() -> String {
     let page = include_str!("../../docs/rust-client.md");
-    let command = "$ cargo run --release -p meridian-client --example quickstart\n";
+    let command = "$ cargo run -p meridian-client --example quickstart\n";
     let (_, printed) = page.split_once(command).expect("the page shows the quickstart");
     printed.split("```").next().expect("the block ends").to_owned()
 }

@@ -7,7 +7,7 @@ use meridian_harness::{NodeProcess, Program, Scratch, ports, wait_until};
 use std::path::Path;
 use std::{env, fs};
 
-/// Names a program that `make test` has unpacked, or else one in the search path.
+/// Names a program that `make check` has unpacked, or else one in the search path.
 fn tool(variable: &str, name: &str) -> Program {
     unpacked(Path::new(&env::var(variable).ok().filter(|path| !path.is_empty()).unwrap_or(name.into())))
 }

@@ -528,7 +528,7 @@ fn page_differs(page: &str, code: &str) -> Vec<Violation> {
     }
 }
 
-/// Compares the table in the head of `message.rs` with its `enum Message`.
+/// Compares the table in the head of `message/mod.rs` with its `enum Message`.
 fn table_differs(text: &str) -> Vec<Violation> {
     let rows: Vec<(usize, &str)> = text.lines().enumerate().filter_map(table_row).collect();
     let Some(begin) = text.lines().position(|line| line == "pub enum Message {") else {
