@@ -30,9 +30,10 @@ fn received_mb(node: &NodeProcess) -> Result<u64> {
 }
 
 #[test]
-fn timed_the_short_drill_passes() -> Result<()> {
+fn timed_quiet_the_short_drill_passes() -> Result<()> {
     let options = DrillOptions { seed: 1, narrow: false, short: true };
-    let report = drill::run(Scratch::new("maintenance-drill").path(), options, |step| println!("{step:?}"))?;
+    let report =
+        drill::run(Scratch::alone("maintenance-drill").path(), options, |step| println!("{step:?}"))?;
     assert!(report.violations.is_empty(), "{}: {:#?}\n{}", options.command(), report.violations, report.logs);
     assert_eq!(report.steps.len(), 4);
     Ok(())

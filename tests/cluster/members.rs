@@ -193,8 +193,8 @@ fn kill_leaders(cluster: &mut Cluster, load: &Load, kills: usize) -> Vec<Duratio
 }
 
 #[test]
-fn timed_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
-    let scratch = Scratch::new("members-leaders");
+fn timed_quiet_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
+    let scratch = Scratch::alone("members-leaders");
     let mut cluster = start(Cluster::build(scratch.path()).nodes(5));
     let kills = env::var("MERIDIAN_LEADER_KILLS").map_or(LEADER_KILLS, |kills| kills.parse().unwrap());
     let load = Arc::new(Load::default());

@@ -270,8 +270,8 @@ fn write(address: SocketAddr, name: usize, is_over: Arc<AtomicBool>) -> JoinHand
 }
 
 #[test]
-fn timed_nothing_is_lost_while_shards_move_and_nodes_are_killed() {
-    let scratch = Scratch::new("placement-moves");
+fn timed_quiet_nothing_is_lost_while_shards_move_and_nodes_are_killed() {
+    let scratch = Scratch::alone("placement-moves");
     let mut cluster = start(&scratch);
     let rounds = env::var("MERIDIAN_MOVES").map_or(ROUNDS, |rounds| rounds.parse().unwrap());
     let mut rng = ChaCha8Rng::seed_from_u64(rounds);

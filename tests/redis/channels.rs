@@ -166,8 +166,8 @@ fn a_confirmed_subscription_counts_at_other_nodes_and_a_slow_subscriber_is_close
 }
 
 #[test]
-fn timed_a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
-    let scratch = Scratch::new("redis-new-subscriber");
+fn timed_quiet_a_new_subscriber_gets_the_message_or_finds_the_write_before_it() {
+    let scratch = Scratch::alone("redis-new-subscriber");
     let cluster = start(&scratch, &["--shards=8"; 2]);
     cluster.wait_healthy().expect("the nodes agree");
     let first = home(&mut connect_all(&cluster)[0]);

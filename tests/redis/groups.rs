@@ -52,8 +52,8 @@ fn timed_each_waiting_consumer_gets_one_entry_which_stays_pending_through_a_fail
 }
 
 #[test]
-fn timed_groups_survive_a_backup_an_export_and_a_new_name() {
-    let scratch = Scratch::new("groups-saved");
+fn timed_quiet_groups_survive_a_backup_an_export_and_a_new_name() {
+    let scratch = Scratch::alone("groups-saved");
     let mut cluster = start(&scratch, &["--shards=4"]);
     let connection = &mut connect(&cluster)[0];
     deliver(connection, 1_200);

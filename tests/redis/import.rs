@@ -80,8 +80,8 @@ fn an_import_copies_a_live_redis_and_follows_its_changes() {
 }
 
 #[test]
-fn timed_an_import_into_a_queue_database_copies_consumer_groups_as_they_are_at_its_end() {
-    let scratch = Scratch::new("redis-import-groups");
+fn timed_quiet_an_import_into_a_queue_database_copies_consumer_groups_as_they_are_at_its_end() {
+    let scratch = Scratch::alone("redis-import-groups");
     let (server, cluster) = (RedisServer::start(&scratch), start(&scratch, &["--shards=4"]));
     let (source, target) =
         (&mut Connection::open(server.address()), &mut crate::queue_databases::connect(&cluster)[0]);

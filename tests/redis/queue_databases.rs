@@ -98,8 +98,8 @@ fn a_unit_keeps_to_its_database_and_to_16_mib() {
 
 /// A home loses its role if a script takes seconds, as these do on a busy machine.
 #[test]
-fn timed_a_refused_command_fails_no_other_one_of_its_pipeline() {
-    let scratch = Scratch::new("queue-pipeline");
+fn timed_quiet_a_refused_command_fails_no_other_one_of_its_pipeline() {
+    let scratch = Scratch::alone("queue-pipeline");
     let cluster = start(&scratch, &["--shards=1 --redis-script-timeout-ms=2000"; 2]);
     cluster.wait_healthy().unwrap();
     let mut connections = connect(&cluster);

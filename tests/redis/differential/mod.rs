@@ -71,8 +71,8 @@ fn spread_data_replies_like_redis() {
 }
 
 #[test]
-fn timed_a_queue_database_with_consumer_groups_replies_like_redis() {
-    let scratch = Scratch::new("redis-same-queue");
+fn timed_quiet_a_queue_database_with_consumer_groups_replies_like_redis() {
+    let scratch = Scratch::alone("redis-same-queue");
     let cluster = start(&scratch, &["--shards=16"]);
     compare(&scratch, cluster.nodes[0].redis(), 4, Database::Queue);
 }

@@ -18,8 +18,8 @@ fn three_regions(scratch: &Scratch) -> (Cluster, Vec<Connection>) {
 }
 
 #[test]
-fn timed_groups_account_for_entries_that_are_gone() {
-    let scratch = Scratch::new("reported-groups");
+fn timed_quiet_groups_account_for_entries_that_are_gone() {
+    let scratch = Scratch::alone("reported-groups");
     let mut cluster = start(&scratch, &["--shards=4"]);
     let connection = &mut connect(&cluster)[0];
     // redis/redis#13957: trimmed entries stay in the backlog.
