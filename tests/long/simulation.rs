@@ -35,7 +35,7 @@ fn run_one(seed: u64, options: &Options) {
 #[test]
 fn two_cluster_hours_have_no_violation() {
     // The largest clusters take most of the time. The test of strong keys has them at both sizes.
-    let (seeds, nodes_max) = meridian_harness::sized((40, 5), (60, 9));
+    let (seeds, nodes_max) = meridian_harness::sized((50, 5), (60, 9));
     let figures = run_all(seeds, &Options { nodes_max, ..Options::default() });
     assert!(figures.simulated_us >= 2 * 3_600_000_000, "{figures}");
     let happened = [
