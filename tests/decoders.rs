@@ -208,7 +208,7 @@ fn every_decoder_has_a_target() {
     let texts: Vec<String> = rust_files(&core).iter().map(|path| read(path)).collect();
     let types = texts.iter().flat_map(|text| text.lines()).filter_map(encoded_type).collect();
     assert_eq!(keys(&TYPES), types, "types with `Encode`, and types with a target");
-    let kinds = read(&core.join("rows/keys.rs"));
+    let kinds = read(&core.join("store/rows/keys.rs"));
     let kinds = kinds.lines().filter_map(kind_of_row).collect();
     assert_eq!(keys(&KINDS_OF_ROWS), kinds, "kinds of rows, and kinds with a target");
     let names: BTreeSet<&str> = decoders::all().iter().map(|target| target.name).collect();
