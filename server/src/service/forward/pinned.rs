@@ -22,7 +22,7 @@ use meridian_core::base::id::ShardId;
 use meridian_core::base::name::{Bucket, Key, ShardCount};
 use meridian_core::base::pin::Pinning;
 use meridian_core::node::Operation;
-use meridian_core::replica::write::WriteRequest;
+use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::types::Refusal;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::sleep;
@@ -47,7 +47,8 @@ impl PinnedWrite {
     ) -> Option<PinnedWrite> {
         let keyed = request.keyed.filter(|_| request.may_need_pin(bucket))?;
         let shard = shards.shard_of(bucket, key);
-        let may_merge = request.named.is_none() && !request.write.adds_element();
+        // Other writes fit only one type.
+        let may_merge = request.named.is_none() && matches!(request.write, Write::Counter(_) | Write::Map(_));
         Some(PinnedWrite {
             shard,
             name: WriteName::new(keyed.key, shard),
