@@ -9,7 +9,7 @@
 use super::Simulation;
 use super::machine::Machine;
 use crate::history::Fact;
-use meridian_core::base::id::{OriginId, Seq, ShardId};
+use meridian_core::base::id::{Dot, OriginId, Seq, ShardId};
 use meridian_core::base::shard_table::ShardTable;
 use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::Output;
@@ -135,7 +135,9 @@ impl Simulation {
     /// may be lost. So may those that only former holders have: they delete what the lost disk had
     /// confirmed.
     pub(super) fn excuse(&mut self, cause: Cause, confirmed: &ShardTable<DurableVector>) {
-        let Simulation { machines, writes_by_delta, excused, left_to_damaged, history, now_us, .. } = self;
+        let Simulation {
+            machines, writes_by_delta, excused, left_to_damaged, history, receipts, now_us, ..
+        } = self;
         for ((shard, origin), writes_by_delta) in writes_by_delta {
             let durable = |machine: &Machine| machine.durable[*shard].at(*origin);
             let holders = machines.iter().filter(|machine| machine.node.holds(*shard));
@@ -154,6 +156,7 @@ impl Simulation {
             let moved = writes_by_delta.split_off(&(held + 1));
             writes_by_delta.append(&mut unconfirmed);
             for (seq, ops) in lost.into_iter().chain(moved) {
+                receipts.destroyed.insert((*shard, Dot::new(*origin, seq)));
                 // These were lost with their last sound copy, which a repair would have needed.
                 let cause =
                     if cause == Cause::Unrepairable && seq <= *left { Cause::Replaced } else { cause };

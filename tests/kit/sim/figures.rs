@@ -77,7 +77,9 @@ pub struct Figures {
     pub document_edits: u64,
     /// Answered writes with a pin.
     pub pinned_writes: u64,
-    /// Their attempts that were answered from a receipt.
+    /// Those of them that were destroyed with the last disk that had them.
+    pub pinned_excused: u64,
+    /// Attempts with a pin that were answered from a receipt.
     pub pinned_repeats: u64,
     /// Refusals after which a client took another pin.
     pub pins_changed: u64,
@@ -171,6 +173,7 @@ impl Figures {
         self.stocks_excused += other.stocks_excused;
         self.document_edits += other.document_edits;
         self.pinned_writes += other.pinned_writes;
+        self.pinned_excused += other.pinned_excused;
         self.pinned_repeats += other.pinned_repeats;
         self.pins_changed += other.pins_changed;
         self.counted += other.counted;
@@ -251,8 +254,8 @@ impl fmt::Display for Figures {
         )?;
         write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
         write!(f, "{} edits of documents; ", self.document_edits)?;
-        write!(f, "pins: {} writes, {} repeats, ", self.pinned_writes, self.pinned_repeats)?;
-        write!(f, "{} changed; ", self.pins_changed)?;
+        write!(f, "pins: {} writes ({} excused), ", self.pinned_writes, self.pinned_excused)?;
+        write!(f, "{} repeats, {} changed; ", self.pinned_repeats, self.pins_changed)?;
         write!(f, "placement: {} batches inside, {} outside, ", self.placed_batches, self.outside_batches)?;
         write!(f, "{} changed regions, {} disputes; ", self.region_changes, self.disputes)?;
         write!(f, "{messages} messages, {dropped} lost; {faults} faults, {replaced} disks replaced; ")?;

@@ -53,6 +53,7 @@ mod promises;
 mod redis;
 mod regions;
 mod residency;
+mod receipts;
 mod retries;
 mod floors;
 mod sessions;
@@ -249,6 +250,7 @@ struct Simulation {
     /// Acknowledged writes by the delta that they depend on. Used to find the writes that a
     /// destroyed disk has lost.
     writes_by_delta: BTreeMap<(ShardId, OriginId), BTreeMap<Seq, Vec<u64>>>,
+    receipts: receipts::Receipts,
     /// Lost writes that are not violations, and why.
     excused: BTreeMap<u64, Cause>,
     /// The last delta of each origin that a replaced disk has left to damaged replicas alone.
@@ -315,6 +317,7 @@ impl Simulation {
             redis: RedisClients::default(),
             outsiders: outsiders::Outsiders::default(),
             writes_by_delta: BTreeMap::new(),
+            receipts: receipts::Receipts::default(),
             excused: BTreeMap::new(),
             left_to_damaged: BTreeMap::new(),
             dots: BTreeSet::new(),

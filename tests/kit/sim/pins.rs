@@ -1,8 +1,8 @@
 //! Clients that push, append and sell with pins, in runs with the option `pins`. Their attempts go
 //! to any node, and are lost, late, or sent while earlier ones are on their way.
 //!
-//! The promise: an answered write counts once, and any other at most once. Only a lost disk excuses
-//! a missing write, and nothing excuses one that counts twice.
+//! The promise: an answered write counts once, and any other at most once. A write may be missing
+//! if it was destroyed with the last disk that had it. Nothing excuses one that counts twice.
 
 use super::Simulation;
 use super::machine::{MachineClock, index_of};
@@ -167,7 +167,8 @@ impl Simulation {
             self.figures.pinned_writes += u64::from(!write.is_answered);
             self.figures.pinned_repeats += u64::from(*is_repeated);
             write.is_answered = true;
-            return;
+            let key = write.key;
+            return self.acknowledge_keyed(at, key);
         }
         write.open -= 1;
         let may_change = write.open == 0 || self.options.bug == Some(Fault::PinChanged);
@@ -179,7 +180,6 @@ impl Simulation {
 
     /// Checks at the end how often each write counts.
     pub(super) fn check_pinned_writes(&mut self) -> Result<(), String> {
-        let may_be_lost = self.figures.replaced > 0 || self.figures.quarantines > 0;
         for first in (0..self.pins.writes.len()).step_by(WRITES) {
             let read = request(first, Operation::Read(ReadRequest::whole(Some(type_of(first)))));
             let Reply::Read(read) = self.ask(0, Input::Request { id: RequestId(0), request: read })? else {
@@ -187,7 +187,10 @@ impl Simulation {
             };
             for (index, write) in self.pins.writes.iter().enumerate().skip(first).take(WRITES) {
                 let count = count(index, read.value.as_ref());
-                if count > 1 || count == 0 && write.is_answered && !may_be_lost {
+                let is_missing = count == 0 && write.is_answered;
+                if is_missing && self.receipts.is_destroyed(write.key) {
+                    self.figures.pinned_excused += 1;
+                } else if is_missing || count > 1 {
                     return Err(format!(
                         "the pinned write {index} to a {:?} counts {count} times",
                         type_of(index)

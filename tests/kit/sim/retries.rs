@@ -32,6 +32,7 @@ struct KeyedIncrement {
     key: IdempotencyKey,
     /// The nodes that have acknowledged the request, and have not lost their disk since then.
     acknowledged_by: BTreeSet<usize>,
+    is_answered: bool,
 }
 
 /// Returns the request of an increment.
@@ -54,7 +55,11 @@ impl Simulation {
         } else {
             let time_ms = MachineClock::default().now(*now_us).wall_ms;
             let key = IdempotencyKey { time_ms, name: rng.retries.random() };
-            retries.increments.push(KeyedIncrement { key, acknowledged_by: BTreeSet::new() });
+            retries.increments.push(KeyedIncrement {
+                key,
+                acknowledged_by: BTreeSet::new(),
+                is_answered: false,
+            });
             count
         };
         let request = request(index, self.retries.increments[index].key);
@@ -84,6 +89,8 @@ impl Simulation {
         let Some(index) = self.retries.sent.remove(&id) else { return Ok(()) };
         let Reply::Written { is_repeated, .. } = reply else { return Ok(()) };
         self.figures.retries += u64::from(*is_repeated);
+        self.retries.increments[index].is_answered = true;
+        self.acknowledge_keyed(at, self.retries.increments[index].key);
         let is_first = self.retries.increments[index].acknowledged_by.insert(at);
         let Request { bucket, key, .. } = request(index, self.retries.increments[index].key);
         // A node that keeps writes for the holders may have deleted the copy with its first
@@ -106,15 +113,14 @@ impl Simulation {
 
     /// Checks the counters at the end, and that a reset leaves nothing of them.
     pub(super) fn check_keyed_increments(&mut self) -> Result<(), String> {
-        // Other faults may have destroyed the only disk with an increment.
-        let may_be_lost = self.figures.replaced > 0 || self.figures.quarantines > 0;
         for first in (0..self.retries.increments.len()).step_by(INCREMENTS) {
             let key = self.retries.increments[first].key;
             let value = self.write_counter(request(first, key), Write::Counter(Vec::new()))?;
             let of_counter = self.retries.increments.iter().enumerate().skip(first).take(INCREMENTS);
             for (index, increment) in of_counter {
                 let count = value >> (2 * (index - first)) & 3;
-                let is_missing = count == 0 && !increment.acknowledged_by.is_empty() && !may_be_lost;
+                let is_missing =
+                    count == 0 && increment.is_answered && !self.receipts.is_destroyed(increment.key);
                 if is_missing || count > 1 {
                     let nodes = increment.acknowledged_by.len();
                     return Err(format!(

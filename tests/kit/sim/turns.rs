@@ -4,7 +4,7 @@ use super::damage::reports_loss;
 use super::event_keys::EventKey;
 use super::machine::{Machine, index_of, node_id};
 use super::plan::SECOND;
-use super::{Event, Pending, Simulation, requests};
+use super::{Event, Pending, Simulation, receipts, requests};
 use crate::faults::Fault;
 use crate::history::Asked;
 use crate::trace::hash_turn;
@@ -77,7 +77,12 @@ impl Simulation {
             };
             let author = self.author(at, shard);
             let before = self.made(at, shard, author);
+            let key = receipts::key_of(&input);
             self.machines[at].step(now_us, input)?;
+            let made = self.made(at, shard, author);
+            if let Some(key) = key.filter(|_| made > before) {
+                self.receipts.record(key, shard, Dot::new(author, made));
+            }
             self.note_dot(at, id, shard, author, before)?;
         }
         if self.machines[at].node.wants_round() {
