@@ -68,8 +68,9 @@ impl Builder {
 
     /// Sets how long the client waits for one endpoint before it tries the next: 3 s by default.
     ///
-    /// This applies if there are several endpoints and the request is safe to repeat. The time
-    /// doubles each time all endpoints have been tried, for answers that take long everywhere.
+    /// This applies if the request is safe to repeat. The time doubles each time all endpoints have
+    /// been tried, for answers that take long everywhere. An only endpoint gets a copy of the
+    /// request on a new connection, but not before a third of the call's time has passed.
     pub fn attempt_timeout(mut self, attempt_timeout: Duration) -> Builder {
         self.0.attempt_timeout = attempt_timeout;
         self

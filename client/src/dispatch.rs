@@ -40,6 +40,17 @@ struct State {
     settings: Settings,
 }
 
+/// The time for which an attempt waits for an answer, beside its `wait`.
+#[derive(Clone, Copy)]
+enum Patience {
+    /// All the time that is left, because the request cannot be repeated.
+    Whole,
+    /// Then the request goes to the next endpoint.
+    UntilNext(Duration),
+    /// Then the only endpoint also gets a copy of the request.
+    UntilCopy(Duration),
+}
+
 impl Dispatcher {
     /// Creates a dispatcher for at least one endpoint, the preferred one first.
     ///
@@ -240,7 +251,11 @@ impl Dispatcher {
         };
         let time_max =
             self.0.endpoints.attempt_timeout(request).saturating_mul(2_u32.saturating_pow(round - 1));
-        let time_max = (is_repeatable && order.len() > 1).then_some(time_max);
+        let patience = match (is_repeatable, order.len()) {
+            (false, _) => Patience::Whole,
+            (true, 1) => Patience::UntilCopy(time_max),
+            (true, _) => Patience::UntilNext(time_max),
+        };
         for index in order {
             if !request.is_read() && progress.is_too_late_for(index) {
                 continue;
@@ -248,7 +263,7 @@ impl Dispatcher {
             if progress.failures.last().is_some_and(|(last, _)| *last != index) {
                 tracing::debug!(endpoint = %self.0.endpoints.addresses[index], round, "call fails over");
             }
-            let failure = match self.try_one(index, request, time_max, progress).await {
+            let failure = match self.try_one(index, request, patience, progress).await {
                 Ok(answer) => return ControlFlow::Break(Some(answer)),
                 Err(failure) => failure,
             };
@@ -263,13 +278,12 @@ impl Dispatcher {
         ControlFlow::Continue(())
     }
 
-    /// Sends a request to one endpoint, and again if that asks for another pin. Each attempt has
-    /// `time_max` beside its `wait`, or else all the time that is left.
+    /// Sends a request to one endpoint, and again if that asks for another pin.
     async fn try_one<B: ReadBody>(
         &self,
         index: usize,
         request: &Request,
-        time_max: Option<Duration>,
+        patience: Patience,
         progress: &mut Progress,
     ) -> Result<Answer<B>, Failure> {
         let endpoints = &self.0.endpoints;
@@ -279,10 +293,17 @@ impl Dispatcher {
         loop {
             let request = progress.next_request(request, pin.as_deref());
             let until = |time| progress.deadline.min(after(Instant::now(), time));
-            let attempted = match (time_max, request.wait()) {
-                (None, _) => endpoints.attempt(index, &request, progress.deadline).await,
-                (Some(time), None) => endpoints.attempt(index, &request, until(time)).await,
-                (Some(time), Some(wait)) => {
+            // Without its pin, a copy could be applied by a second node behind a load balancer.
+            let may_copy = pin.is_some() || matches!(progress.binding, Binding::Unpinned);
+            let attempted = match (patience, request.wait()) {
+                (Patience::UntilCopy(time), _) if may_copy => {
+                    endpoints.attempt_with_copy(index, &request, time, progress.deadline).await
+                }
+                (Patience::Whole | Patience::UntilCopy(_), _) => {
+                    endpoints.attempt(index, &request, progress.deadline).await
+                }
+                (Patience::UntilNext(time), None) => endpoints.attempt(index, &request, until(time)).await,
+                (Patience::UntilNext(time), Some(wait)) => {
                     let until = until(time.saturating_add(wait));
                     Box::pin(endpoints.attempt_while_healthy(index, &request, until)).await
                 }

@@ -1,7 +1,7 @@
 //! The endpoints of a client: sends one attempt, and records what it shows about its endpoint.
 
 use crate::endpoint::Endpoint;
-use crate::error::Kind;
+use crate::error::{Kind, total};
 use crate::health::Table;
 use crate::pins::Pins;
 use crate::request::{Answer, Method, Request};
@@ -11,6 +11,7 @@ use crate::transport::{Failure, ReadBody, Sign, Transport, after, lock, unanswer
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use meridian_api::batch::BATCH;
+use meridian_api::error::Outcome;
 use meridian_api::header;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -129,6 +130,41 @@ impl Endpoints {
             self.pins[index].keep(request, pin);
         }
         result
+    }
+
+    /// Sends a repeatable request to the only endpoint, and a copy on a new connection if it is
+    /// silent for `patience` and for a third of its time. Both may answer: the node may be slow, or
+    /// the first connection may lead to a dead machine behind a load balancer.
+    pub(crate) async fn attempt_with_copy<B: ReadBody>(
+        self: &Arc<Self>,
+        index: usize,
+        request: &Request,
+        patience: Duration,
+        until: Instant,
+    ) -> Result<Answer<B>, Failure> {
+        let mut first = pin!(self.attempt(index, request, until));
+        let wait = request.wait().unwrap_or_default();
+        let third = until.saturating_duration_since(Instant::now()).saturating_sub(wait) / 3;
+        let patience = wait.saturating_add(patience.max(third));
+        if after(Instant::now(), patience) >= until {
+            return first.await;
+        } else if let Ok(result) = tokio::time::timeout(patience, &mut first).await {
+            return result;
+        }
+        self.transport.disconnect(index);
+        let copy = request.after_waiting(patience).unwrap_or_else(|| request.clone());
+        let copy = copy.within(until.saturating_duration_since(Instant::now())).unwrap_or(copy);
+        let unknown = |answer| Answer { earlier: Outcome::Unknown, ..answer };
+        match select(first, Box::pin(self.attempt(index, &copy, until))).await {
+            Either::Left((result, _)) | Either::Right((result, _)) if request.is_read() => result,
+            Either::Left((Ok(answer), _)) | Either::Right((Ok(answer), _)) => Ok(unknown(answer)),
+            // The other attempt decides whether the write was applied.
+            Either::Left((Err(failure), copy)) => copy.await.map(unknown).map_err(|last| Failure {
+                outcome: total([failure.outcome, last.outcome].into_iter()),
+                ..failure
+            }),
+            Either::Right((Err(_), _)) => Err(unanswered(request, "does not answer in time")),
+        }
     }
 
     /// Sends a request that waits. Gives up when another request finds that the endpoint has

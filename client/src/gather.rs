@@ -50,9 +50,9 @@ struct Group {
     is_read: bool,
     /// Number of calls that have not ended.
     calls: AtomicUsize,
-    /// True once a register was read that holds JSON. Reads of registers then go alone, because
-    /// each such read would be made twice.
-    has_json: AtomicBool,
+    /// For reads of a register's bytes, and for those that only parse them: true once a batch could
+    /// not show such a value. These reads then go alone, because each would be made twice.
+    is_inexact: [AtomicBool; 2],
     open: Mutex<Option<OpenBatch>>,
 }
 
@@ -70,6 +70,8 @@ struct OpenBatch {
 struct Member {
     key: Vec<u8>,
     json: Vec<u8>,
+    /// True if the call only parses the answer as JSON.
+    is_parsed: bool,
     reply: oneshot::Sender<Shared>,
 }
 
@@ -117,7 +119,9 @@ impl Gatherer {
     pub(crate) fn join(self: &Arc<Self>, request: &Request, deadline: Instant) -> Option<Membership> {
         let operation = SmallOperation::of(request)?;
         let group = self.group(operation.bucket, request.is_read());
-        if operation.reads_register() && group.has_json.load(Ordering::Relaxed) {
+        if operation.reads_register()
+            && group.is_inexact[usize::from(request.is_parsed)].load(Ordering::Relaxed)
+        {
             return None;
         }
         if group.calls.fetch_add(1, Ordering::Relaxed) < ALONE_MAX {
@@ -125,7 +129,8 @@ impl Gatherer {
         }
         let (reply, replied) = oneshot::channel();
         let json = serde_json::to_vec(&operation).expect("an operation is JSON");
-        if let Some(member) = group.add(Member { key: operation.key.into(), json, reply }, deadline) {
+        let member = Member { key: operation.key.into(), json, is_parsed: request.is_parsed, reply };
+        if let Some(member) = group.add(member, deadline) {
             let (members, joined) = mpsc::unbounded_channel();
             members.send(member).expect("the receiver is here");
             let slack = deadline.saturating_duration_since(Instant::now()) / SLACK_DIVISOR;
@@ -191,12 +196,17 @@ impl Gatherer {
         }
         let request = request.within(time).unwrap_or(request);
         let order = self.endpoints.order();
-        if order.len() > 1 {
-            time = time.min(self.endpoints.attempt_timeout(&request));
-        }
+        let patience = self.endpoints.attempt_timeout(&request);
         let (index, count) = (order[0], members.len());
         tracing::trace!(bucket = group.bucket, calls = count, "calls sent together");
-        let attempt = pin!(self.endpoints.attempt::<Bytes>(index, &request, after(now, time)));
+        let attempt = pin!(async {
+            if order.len() == 1 {
+                self.endpoints.attempt_with_copy(index, &request, patience, after(now, time)).await
+            } else {
+                self.endpoints.attempt::<Bytes>(index, &request, after(now, time.min(patience))).await
+            }
+        });
+        let parsed: Vec<bool> = members.iter().map(|member| member.is_parsed).collect();
         let cancelled = pin!(async {
             for member in members {
                 member.reply.closed().await;
@@ -208,8 +218,9 @@ impl Gatherer {
                 self.session.record(&sent, answer.header(header::SESSION));
                 match serde_json::from_slice(&answer.body) {
                     Ok(ResultsJson { results }) if results.len() == count => {
-                        let own = |result| group.result(index, &request, &answer, result);
-                        return Some(results.into_iter().map(own).collect());
+                        let own =
+                            |(result, is_parsed)| group.result(index, &request, &answer, result, is_parsed);
+                        return Some(results.into_iter().zip(parsed).map(own).collect());
                     }
                     _ => unanswered(&request, "invalid results of calls that were sent together"),
                 }
@@ -223,8 +234,8 @@ impl Gatherer {
 
 impl Group {
     fn new(bucket: &str, is_read: bool) -> Group {
-        let (calls, has_json, open) = Default::default();
-        Group { bucket: bucket.into(), is_read, calls, has_json, open }
+        let (calls, is_inexact, open) = Default::default();
+        Group { bucket: bucket.into(), is_read, calls, is_inexact, open }
     }
 
     /// Adds a call to the open request. Returns the call if that cannot take it.
@@ -239,10 +250,17 @@ impl Group {
     }
 
     /// Returns the result of a call whose request was answered.
-    fn result(&self, index: usize, request: &Request, batch: &Answer, result: OperationResult) -> Shared {
+    fn result(
+        &self,
+        index: usize,
+        request: &Request,
+        batch: &Answer,
+        result: OperationResult,
+        is_parsed: bool,
+    ) -> Shared {
         let Some(word) = &result.code else {
-            let Some(answer) = operation::answer(batch, result) else {
-                self.has_json.store(true, Ordering::Relaxed);
+            let Some(answer) = operation::answer(batch, result, is_parsed) else {
+                self.is_inexact[usize::from(is_parsed)].store(true, Ordering::Relaxed);
                 return Shared::Alone;
             };
             return Shared::Answered(answer);

@@ -30,6 +30,20 @@
 //! - **Strong keys are linearizable.** [`Client::strong`] has them, with locks, elections and
 //!   queues.
 //!
+//! The client reports to [`tracing`](https://docs.rs/tracing), under the target `meridian_client`.
+//! It never records a token, a key or a value.
+//!
+//! | level | span or event | fields |
+//! |---|---|---|
+//! | debug | the span `call`, around all attempts of a request | `method`, `bucket` |
+//! | trace | `attempt answered` | `endpoint`, `status` |
+//! | trace | `calls sent together` | `bucket`, `calls` |
+//! | debug | `attempt failed` | `endpoint`, `cause`, `outcome` |
+//! | debug | `call fails over` | `endpoint`, `round` |
+//! | warn | `endpoint failed` | `endpoint` |
+//! | info | `endpoint recovered` | `endpoint` |
+//! | warn | `session dropped`: later reads may be older than earlier ones | |
+//!
 //! The client runs on tokio and speaks HTTP/1.1, with TLS to `https://` endpoints. Connections
 //! belong to the runtime that opened them, so use a client in one runtime only.
 

@@ -94,13 +94,16 @@ fn embedded<'a>(content_type: &str, bytes: &'a [u8]) -> Option<Embedded<'a>> {
 
 /// Returns the answer that a successful operation of `batch` would have got alone.
 ///
-/// Returns `None` for a register with JSON. A batch drops the white space around such a value, and
-/// shows invalid JSON like a string.
-pub(crate) fn answer(batch: &Answer, result: OperationResult) -> Option<Answer> {
+/// Returns `None` if the batch may have changed a register's JSON. It drops the white space around
+/// the value, which does not matter if that `is_parsed`, and shows invalid JSON as text or bytes.
+pub(crate) fn answer(batch: &Answer, result: OperationResult, is_parsed: bool) -> Option<Answer> {
+    let may_be_invalid = |json: &str| json.starts_with('"') || json.starts_with(r#"{"base64":"#);
     let OperationResult { status, key_type, value, content_type, context, expires_in, .. } = result;
     let body = match (value, &content_type) {
         (None, _) => Bytes::new(),
-        (Some(_), Some(named)) if is_json(named) => return None,
+        (Some(json), Some(named)) if is_json(named) && (!is_parsed || may_be_invalid(json.get())) => {
+            return None;
+        }
         (Some(json), Some(named)) => bytes_of(named, &json)?.into(),
         (Some(json), None) => String::from(Box::<str>::from(json)).into(),
     };

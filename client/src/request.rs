@@ -44,6 +44,8 @@ pub struct Request {
     pub(crate) urgency: Option<Duration>,
     /// The bucket and the key, if the request is known to be about no other.
     pub(crate) only_key: Option<(String, Vec<u8>)>,
+    /// True if the answer is only parsed as JSON, so that its white space does not matter.
+    pub(crate) is_parsed: bool,
 }
 
 /// The endpoints to which a request with an idempotency key is sent after it may have been applied.
@@ -79,6 +81,7 @@ impl Request {
             repeats: Repeats::Anywhere,
             urgency: None,
             only_key: None,
+            is_parsed: false,
         }
     }
 

@@ -28,6 +28,8 @@ async fn values_contexts_and_errors_are_those_of_single_requests() {
         json("null"),
         json(" [1]\n"),
         json("{broken"),
+        json(r#""{broken""#),
+        Value::new("application/json", &b"\xff"[..]),
     ];
     for (number, value) in values.iter().enumerate() {
         let bucket = format!("b{number}");
@@ -42,6 +44,10 @@ async fn values_contexts_and_errors_are_those_of_single_requests() {
             assert_eq!((&read.value, &single.value, &read.context), (value, value, &single.context));
             assert!(single.expires_in.is_some() && read.expires_in >= single.expires_in);
         }
+        let parse = |client, copy| register(client, copy).get_json::<serde_json::Value>();
+        let single = parse(&alone, 0).await.ok();
+        let parsed = client.all((0..COPIES).map(|copy| parse(&client, copy))).await;
+        assert!(parsed.into_iter().all(|read| read.ok() == single), "{value:?}");
         let deletes = (0..COPIES).map(|copy| register(&client, copy).delete());
         assert!(client.all(deletes).await.iter().all(Result::is_ok));
         let reads = client.all((0..COPIES).map(|copy| register(&client, copy).get())).await;
@@ -60,4 +66,15 @@ async fn values_contexts_and_errors_are_those_of_single_requests() {
         assert_eq!(&read.map_err(|error| error.to_string()), expected);
     }
     wait_until(|| batches(&node) > 3 * values.len(), || node.log());
+
+    let user = client.bucket("users").register("ada");
+    user.put(json("[1]")).await.unwrap();
+    for _ in 0..3 {
+        let reads = client.all((0..COPIES).map(|_| user.get_json::<[u8; 1]>())).await;
+        assert!(reads.iter().all(|read| matches!(read, Ok(Some([1])))), "{reads:?}");
+    }
+    user.delete().await.unwrap();
+    wait_until(|| node.log().contains(r#""DELETE" path="/v1/kv/users/ada""#), || node.log());
+    // Four reads of each round have requests of their own.
+    assert_eq!(node.log().matches(r#""GET" path="/v1/kv/users/ada""#).count(), 12, "{}", node.log());
 }

@@ -3,7 +3,7 @@
 use super::handle::handle;
 use crate::call::{Call, Change, required_header, user_json};
 use crate::error::{Error, Kind};
-use crate::request::Answer;
+use crate::request::{Answer, Method, Request};
 use crate::value::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,7 +30,8 @@ impl Register {
 
     /// Reads the value as JSON; `None` if the key does not exist.
     pub fn get_json<T: DeserializeOwned + Send + 'static>(&self) -> Call<Option<T>> {
-        self.0.get(&[], |answer| user_json(answer).map(Some))
+        let request = Request { is_parsed: true, ..self.0.request(Method::GET, self.0.path(&[])) };
+        Call::new(&self.0.dispatcher, Ok(request), |answer| user_json(answer).map(Some)).if_missing(|| None)
     }
 }
 

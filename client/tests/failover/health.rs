@@ -2,7 +2,7 @@
 
 use crate::node::{ClosedPort, NOT_READY, NUMBER, Node, Reaction};
 use crate::{TIME_MAX, connect, count, impatient, increment, is_healthy, put, wait};
-use meridian_client::{Client, Kind, Method, Request};
+use meridian_client::{Client, End, Kind, Method, Request};
 use std::time::Duration;
 
 #[tokio::test]
@@ -130,8 +130,10 @@ async fn after_silence_or_a_broken_connection_no_idle_connection_is_used() {
         for result in client.all((0..3).map(|_| increment(&client))).await {
             result.expect("the node answers");
         }
-        let read = client.bucket("b").counter("k").get().timeout(Duration::from_secs(1));
-        read.await.expect_err("the connection is dead");
+        // A pop is never sent again.
+        let pop =
+            client.bucket("b").list("k").pop(End::Front, Duration::ZERO).timeout(Duration::from_secs(1));
+        pop.await.expect_err("the connection is dead");
         let before = node.connections();
         count(&client).await.expect("the node answers");
         assert!(before >= 2 && node.connections() > before, "{failure:?}");

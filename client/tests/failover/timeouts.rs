@@ -42,6 +42,25 @@ async fn the_timeout_of_an_attempt_grows_until_slow_nodes_answer() {
 }
 
 #[tokio::test]
+async fn an_only_endpoint_that_is_silent_gets_a_copy_and_may_still_answer_the_first() {
+    let (slow, refusal) = (Reaction::AnswerAfterMs(3_000, "7"), crate::node::WRONG_TYPE);
+    let client = |node| connect(impatient().timeout(Duration::from_secs(6)).rounds_max(1), &[node]);
+    let nodes = [
+        Node::start(&[Reaction::Hang, NUMBER]).await,
+        Node::start(&[slow, Reaction::Hang]).await,
+        Node::start(&[Reaction::Hang, refusal]).await,
+    ];
+    let [dead, late, refused] = nodes.each_ref().map(client);
+    let (dead, late, refused) = tokio::join!(increment(&dead), increment(&late), increment(&refused));
+    assert_eq!((dead.unwrap(), late.unwrap()), (7, 7));
+    assert_failed(&refused.unwrap_err(), Outcome::Unknown, 1);
+    for node in &nodes {
+        let keys = node.keys();
+        assert!(keys.len() == 2 && keys[0] == keys[1] && node.connections() == 2, "{keys:?}");
+    }
+}
+
+#[tokio::test]
 async fn rounds_max_limits_the_attempts() {
     let first = Node::start(&[NOT_READY]).await;
     let second = Node::start(&[NOT_READY]).await;
