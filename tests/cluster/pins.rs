@@ -4,6 +4,7 @@ use anyhow::Result;
 use meridian_harness::http::Answer;
 use meridian_harness::{Cluster, NodeProcess, Scratch, eventually, wait_until};
 use serde_json::json;
+use std::net::TcpStream;
 use std::time::SystemTime;
 
 const PUSH: &str = r#"{"op":"push","value":"job"}"#;
@@ -116,7 +117,14 @@ fn only_the_pinned_node_applies_a_write_and_any_holder_answers_its_repeat() -> R
     assert_ne!(pin_of(&ended), pins[1]);
     assert_eq!(alone[0].send(&cluster.nodes[1], &pins[1])?.header("meridian-duplicate"), Some("true"));
     assert_eq!(counts(&cluster)?, (8, "5".into()));
-    Ok(())
+
+    // A silent holder cannot have applied an edit by index, so the client may take another pin.
+    let edit = json!({"op": "remove", "type": "json", "path": ["items", "0"]}).to_string();
+    let edit = KeyedWrite::new("/v1/kv/b/cart", &edit);
+    wait_until(|| edit.send(&cluster.nodes[2], &pins[1]).is_ok_and(|it| it.status == 428), String::new);
+    cluster.nodes[0].freeze()?;
+    assert_eq!(refusal(&edit.send(&cluster.nodes[2], &pins[1])?), (428, "not_applied".into()));
+    cluster.nodes[0].go_on()
 }
 
 #[test]
@@ -173,4 +181,25 @@ fn no_node_gives_a_pin_before_the_version_switch_and_a_wrong_one_is_refused() ->
         }
     }
     Ok(())
+}
+
+#[test]
+fn timed_a_node_that_stops_answers_a_last_push_on_each_open_connection() -> Result<()> {
+    let scratch = Scratch::new("last-request");
+    let mut node = NodeProcess::start(scratch.path(), &[])?;
+    let address = node.address();
+    let mut clients = [node.client()?, node.client()?, node.client()?];
+    // One connection has had no request, and the others were served in different ways.
+    clients[1].request("PUT", "/v1/kv/b/k", &[], b"v")?;
+    clients[2].request("POST", "/v1/kv/b/jobs", &[], PUSH.as_bytes())?;
+    std::thread::scope(|scope| {
+        let stop = scope.spawn(|| node.terminate());
+        wait_until(|| TcpStream::connect(address).is_err(), String::new);
+        for client in &mut clients {
+            let answer = client.request("POST", "/v1/kv/b/jobs", &[], PUSH.as_bytes())?;
+            assert_eq!((answer.status, answer.header("connection")), (200, Some("close")));
+        }
+        assert!(stop.join().expect("the thread does not panic")?.success());
+        Ok(())
+    })
 }

@@ -102,6 +102,8 @@ impl Port {
                 (permit, listener.accept().await)
             };
             let (permit, accepted) = tokio::select! {
+                // A connection that still waits would be reset, perhaps with a request in it.
+                biased;
                 next = next => next,
                 _ = stopped.changed() => return Ok(()),
             };

@@ -6,7 +6,9 @@
 //! idle for a moment: an idle connection costs its socket and one small task.
 
 use super::http2;
-use super::idle::{self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT};
+use super::idle::{
+    self, CHECK_INTERVAL, FIRST_REQUEST_TIME, LAST_REQUEST_TIME, LINGER_TIME_MAX, LINGER_TIME_SHORT,
+};
 use super::shortcut::{self, Exit};
 use crate::http::answer::{Answer, patience, raw_problem};
 use crate::http::app::App;
@@ -17,6 +19,7 @@ use crate::net::{Accepted, Arrival, ClientStream, Phase, Progress, Socket, Tls};
 use bytes::Bytes;
 use hyper::Request;
 use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -24,6 +27,7 @@ use meridian_api::error::Code;
 use meridian_api::kv::WATCH_ROOT;
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
@@ -45,13 +49,13 @@ type LastError = (Code, &'static str);
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve(app: Arc<App>, accepted: Accepted) {
-    let Accepted { tcp, tls, mut arrival, mut stopped } = accepted;
+    let Accepted { tcp, tls, mut arrival, stopped } = accepted;
     // The boxes keep the task of an idle connection small.
     let Some(_slot) = app.slots.take().await else { return Box::pin(refuse(&app, tcp, tls, arrival)).await };
     let socket = match tls {
         None => Socket::Plain(tcp),
         Some(tls) => {
-            let opened = idle::wait_for(Box::pin(handshake(&tls, tcp)), &app, &mut stopped, true).await;
+            let opened = idle::wait_for(Box::pin(handshake(&tls, tcp)), &app, &stopped, true).await;
             let Some(socket) = opened.flatten() else { return };
             arrival.has_certified_name = tls.has_certified_name(&socket);
             socket
@@ -63,11 +67,11 @@ pub(crate) async fn serve(app: Arc<App>, accepted: Accepted) {
     let mut stream = ClientStream { socket, progress: Progress::default(), unread: Bytes::new() };
     let mut is_new = true;
     while !stream.unread.is_empty()
-        || matches!(idle::wait_for(stream.socket.readable(), &app, &mut stopped, is_new).await, Some(Ok(())))
+        || matches!(idle::wait_for(stream.socket.readable(), &app, &stopped, is_new).await, Some(Ok(())))
     {
         match Box::pin(shortcut::serve(&app, &mut stream, arrival, &stopped)).await {
             Exit::Idle => {}
-            Exit::Other => match Box::pin(serve_requests(&app, stream, arrival, &mut stopped)).await {
+            Exit::Other => match Box::pin(serve_requests(&app, stream, arrival, &stopped)).await {
                 Some(idle) => stream = idle,
                 None => return,
             },
@@ -131,14 +135,27 @@ async fn serve_requests(
     app: &App,
     stream: ClientStream,
     arrival: Arrival,
-    stopped: &mut watch::Receiver<bool>,
+    stopped: &watch::Receiver<bool>,
 ) -> Option<ClientStream> {
     let progress = stream.progress.clone();
-    let service = service_fn(|request| Box::pin(answer(app, &progress, arrival, request)));
+    let service = service_fn(|request| {
+        Box::pin(async {
+            let Ok(mut answer) = answer(app, &progress, arrival, request).await;
+            if stopped.has_changed().unwrap_or(true) {
+                answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok::<_, Infallible>(answer)
+        })
+    });
     let mut http = http1::Builder::new();
     http.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX).half_close(true);
     let mut connection = http.serve_connection(TokioIo::new(stream), service);
     let mut stopping = false;
+    let mut is_over = pin!(async {
+        // Without a sender, the node stops too.
+        let _ended = stopped.clone().changed().await;
+        sleep(LAST_REQUEST_TIME).await;
+    });
     let mut last_step = progress.step();
     let mut last_change = Instant::now();
     let error = loop {
@@ -146,7 +163,7 @@ async fn serve_requests(
         tokio::select! {
             biased;
             ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => break ended.err().and_then(last_error),
-            _ = stopped.changed(), if !stopping => {
+            () = &mut is_over, if !stopping => {
                 stopping = true;
                 Pin::new(&mut connection).graceful_shutdown();
             }
@@ -180,7 +197,8 @@ async fn serve_requests(
     };
     let socket = connection.into_parts().io.into_inner().socket;
     let error = error.filter(|_| progress.is_between_answers());
-    close(socket, error, if stopping { LINGER_TIME_SHORT } else { LINGER_TIME_MAX }).await;
+    let is_stopped = stopped.has_changed().unwrap_or(true);
+    close(socket, error, if is_stopped { LINGER_TIME_SHORT } else { LINGER_TIME_MAX }).await;
     None
 }
 
