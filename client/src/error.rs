@@ -253,6 +253,9 @@ impl Error {
             (_, Outcome::NotApplied) => "; nothing was changed: try again",
             (_, Outcome::Applied) => "; it was applied, but its result is lost",
             // A read cannot show what only a node that is down has.
+            (_, Outcome::Unknown) if self.0.unfinished.is_some() => {
+                "; it is not known whether it was applied: finish it with Client::repeat, because a new call is a new write"
+            }
             (_, Outcome::Unknown) if self.0.idempotency_key.is_some() => {
                 "; it is not known whether it was applied, and it may still appear: a new call is a new write"
             }

@@ -421,7 +421,10 @@ fn refused(request: &Request, status: u16, headers: &HeaderMap, body: &[u8]) -> 
 /// Creates the failure of a refusal that does not come from a node, but from a proxy or another
 /// server.
 fn refused_by_proxy(request: &Request, status: u16, body: &[u8]) -> Failure {
-    let text: String = String::from_utf8_lossy(body).trim().chars().take(TEXT_CHARS_MAX).collect();
+    let body = String::from_utf8_lossy(body);
+    // A page of HTML has many lines, and an error has one.
+    let words: Vec<&str> = body.split_whitespace().take(TEXT_CHARS_MAX).collect();
+    let text: String = words.join(" ").chars().take(TEXT_CHARS_MAX).collect();
     let word = format!("HTTP {status}");
     // A gateway with this status has no answer itself, so the request may have been applied.
     let is_gateway = matches!(status, 502..=504);

@@ -161,6 +161,15 @@ const PINS = {
     assert.deepEqual(new Set(others.flatMap(({ pins }) => pins)), new Set(["a"]));
   },
 
+  async "a wrong clock and a failed read have applied nothing"(context) {
+    const expired = refusal(409, "idempotency_expired", { outcome: "unknown" });
+    const client = at(await script(context, expired, refusal(500, "internal", { outcome: "unknown" }), expired));
+    const increment = () => client.bucket("b").json("k").increment("n");
+    await assert.rejects(increment(), { outcome: "not_applied", message: /clock/ });
+    await assert.rejects(client.repeat(await increment().catch((it) => it)), { outcome: "unknown" });
+    await assert.rejects(client.bucket("b").get("k"), { outcome: "not_applied" });
+  },
+
   async "a push whose answer is lost counts once, also with less time for its repeat"(context, nodes) {
     const proxy = await mock(context, async ({ method, url, key, pin, body }) => {
       // The second attempt has the pin of the first node. Later ones reach the second node.

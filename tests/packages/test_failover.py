@@ -136,6 +136,15 @@ class Blocking(unittest.TestCase):
         error = self.error(self.client.bucket("other").push, "k", 1)
         self.assertRaises(ValueError, self.client.repeat, error)
 
+    def test_a_wrong_clock_and_a_failed_read_have_applied_nothing(self):
+        expired = problem(409, "idempotency_expired", "unknown")
+        bucket, _ = self.connect([expired, problem(500, "internal", "unknown"), expired])
+        error = self.error(bucket.json_increment, "k", "n")
+        self.assertEqual((error.outcome, "clock" in str(error)), ("not_applied", True))
+        error = self.error(self.client.repeat, self.error(bucket.json_increment, "k", "n"))
+        self.assertEqual((error.outcome, "clock" in str(error)), ("unknown", False))
+        self.assertEqual(self.error(bucket.get, "k").outcome, "not_applied")
+
     def test_an_unanswered_attempt_without_a_real_pin_binds_nothing(self):
         bucket, _, second = self.connect([None], [wants("a"), wants("b"), PUSHED])
         self.assertEqual(bucket.push("k", 1), "7")

@@ -18,6 +18,7 @@ const ATTEMPT_MIN = 100;
 /** The routes at which a node waits for other nodes, for the time in the parameter `timeout`. */
 const WAITING = /^\/v1\/(kv\/|delete\/|batch|leases)/;
 const NODE_WAIT = /([?&])timeout=(\d+(?:\.\d+)?)(ms|s|m)?(?=&|$)/;
+const PINNED_AWAY = "the node that may have the write is away or has restarted: try `repeat` again later";
 /** @type {Record<string, number>} */
 const UNITS = { ms: 1, s: 1000, m: 60_000 };
 
@@ -45,6 +46,8 @@ export class Call {
   #only;
   #takesPin;
   #pinRefusals = 0;
+  /** True if the key was made for this call. */
+  #isNew = false;
 
   /**
    * @param {import("../client.mjs").Client} client
@@ -68,6 +71,7 @@ export class Call {
     } else if (method !== "GET" && !options.repeatable && options.resend !== "never") {
       // The same key for all attempts. It begins with the time in seconds, not milliseconds.
       headers["idempotency-key"] = `${Math.floor(Date.now() / 1000)}:${randomUUID()}`;
+      this.#isNew = true;
     }
     this.#request = { method, target, headers, body };
     this.#write = classify(method.toUpperCase(), target, body);
@@ -165,6 +169,11 @@ export class Call {
    */
   #afterFailure(endpoint, pin, result) {
     const error = result instanceof Answer ? result.error() : result;
+    if (error.code === "idempotency_expired" && this.#isNew && this.#outcome === "not_applied") {
+      // The node cannot know that this key was made a moment ago.
+      error.outcome = "not_applied";
+      error.message = `${error.code}: the clock of this machine is far behind: set it`;
+    }
     if (error.outcome !== "not_applied") this.#bind(endpoint, pin, error.outcome);
     if (pin && refusesPin(error)) error.temporary = true;
     // A refusal says more about the request than an endpoint that was never reached.
@@ -229,7 +238,10 @@ export class Call {
       delete headers["meridian-session"];
       unfinished.set(error, [method, target, { bytes: body, headers, repeatable: true }]);
     }
-    return Object.assign(error, { outcome: this.#outcome, idempotencyKey: this.#key, pin: this.#pin });
+    // The node's text is for those who send the header themselves.
+    if (error.code === "pin_required" && this.#pin) error.message = `${error.code}: ${PINNED_AWAY}`;
+    const outcome = this.#request.method === "GET" ? "not_applied" : this.#outcome;
+    return Object.assign(error, { outcome, idempotencyKey: this.#key, pin: this.#pin });
   }
 }
 

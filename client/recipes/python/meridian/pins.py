@@ -20,6 +20,7 @@ Resend = Literal["anywhere", "same_node", "never"]
 NEW = "new"
 # Maximum number of kept pins. Then all are forgotten, which costs each bucket a round trip.
 PINS_MAX = 4096
+PINNED_AWAY = "the node that may have the write is away or has restarted: try `repeat` again later"
 
 
 class Pins:
@@ -73,6 +74,8 @@ class Attempts:
         self._offered: str | None = None
         # The pin for the next attempt at an endpoint that has refused one.
         self._better: dict[str, str | None] = {}
+        # True if the key was made for this call.
+        self._is_new = False
         given_pin = headers.get("Meridian-Pin", NEW)
         is_pop = self.resend == "never" and not target.startswith("/v1/batch")
         if self.key and given_pin != NEW:
@@ -81,6 +84,7 @@ class Attempts:
         elif method != "GET" and not repeatable and not is_pop:
             # The same key for all attempts. It begins with the time in seconds.
             self.key = f"{int(time.time())}:{uuid.uuid4()}"
+            self._is_new = True
 
     @property
     def is_over(self) -> bool:
@@ -111,6 +115,10 @@ class Attempts:
 
     def failed(self, endpoint: str, error: MeridianError) -> bool:
         """Takes the error of an attempt. Returns True if this endpoint only wants another pin."""
+        if error.code == "idempotency_expired" and self._is_new and self.outcome == "not_applied":
+            # The node cannot know that this key was made a moment ago.
+            error.outcome = "not_applied"
+            error.args = (f"{error.code}: the clock of this machine is far behind: set it",)
         if error.outcome != "not_applied":
             if self.outcome != "applied":
                 self.outcome = error.outcome
@@ -135,6 +143,11 @@ class Attempts:
         """Returns the error of the last attempt, with what is known about all attempts."""
         if error.outcome != "applied" and self.outcome != "not_applied":
             error.outcome = self.outcome
+        if self._request[0] == "GET":
+            error.outcome = "not_applied"
+        if error.code == "pin_required" and self.pin:
+            # The node's text is for those who send the header themselves.
+            error.args = (f"{error.code}: {PINNED_AWAY}",)
         error.idempotency_key, error.pin = self.key, self.pin
         if self.key and self._bucket and (self.pin or self.resend == "anywhere"):
             pin = {"Meridian-Pin": self.pin} if self.pin else {}
