@@ -192,7 +192,10 @@ fn runs_with_pins_have_no_violation() {
     let figures = run_all(12, &Options { hours: 0.02, nodes_max: 5, pins: true, ..Options::default() });
     let happened = [figures.pinned_writes, figures.pinned_repeats, figures.pins_changed];
     assert!(happened.iter().all(|count| *count > 100), "too few events: {figures}");
-    assert!(figures.pinned_excused * 20 < figures.pinned_writes, "too many exceptions: {figures}");
+    assert!(
+        figures.pinned_excused * EXCUSED_ONE_IN[0] < figures.pinned_writes,
+        "too many exceptions: {figures}"
+    );
 }
 
 #[test]
