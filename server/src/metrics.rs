@@ -94,6 +94,8 @@ metrics! {
         "Writes of bounded counters that had to wait for the rights of other nodes";
     rights_unreachable: Counter = "meridian_rights_unreachable_total",
         "Writes of bounded counters that were refused because those rights did not come in time";
+    array_folds: Counter = "meridian_array_folds_total",
+        "Arrays of documents that an edit stored as one value, which does not merge by item";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";

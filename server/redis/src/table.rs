@@ -346,13 +346,17 @@ const BOUNDED: &[Spec] = &[write("bounded.incrby", 3, Keys::One, bounded::incrby
 
 const DOCUMENTS: &[Spec] = &[
     write("json.arrappend", -4, Keys::One, json::writes::arrappend),
+    write("json.arrinsert", -5, Keys::One, json::writes::arrinsert),
     read("json.arrlen", -2, Keys::One, json::reads::arrlen),
+    remove("json.arrpop", -2, Keys::One, json::writes::arrpop),
     remove("json.del", -2, Keys::One, json::writes::del),
     remove("json.forget", -2, Keys::One, json::writes::del),
     read("json.get", -2, Keys::One, json::reads::get),
     write("json.merge", 4, Keys::One, json::writes::set),
     read("json.mget", -3, Keys::AllButLast, json::reads::mget).with(Divisible),
     write("json.numincrby", 4, Keys::One, json::writes::numincrby),
+    read("json.objkeys", -2, Keys::One, json::reads::objkeys),
+    read("json.objlen", -2, Keys::One, json::reads::objkeys),
     write("json.set", -4, Keys::One, json::writes::set),
     read("json.type", -2, Keys::One, json::reads::value_type),
 ];

@@ -21,8 +21,8 @@ pub const REASONS: [(&str, &str); 6] = [
     ),
     (
         "this operation on documents is not supported: use JSON.GET and JSON.SET, in a script if need be",
-        "json.arrindex json.arrinsert json.arrpop json.arrtrim json.clear json.debug json.mset json.nummultby \
-         json.objkeys json.objlen json.resp json.strappend json.strlen json.toggle",
+        "json.arrindex json.arrtrim json.clear json.debug json.mset json.nummultby \
+         json.resp json.strappend json.strlen json.toggle",
     ),
     ("it is not supported by Meridian: sort or compare in the client", "lcs sort sort_ro"),
 ];

@@ -138,7 +138,8 @@ pub fn pointer(text: &str) -> Result<Path, String> {
             return Err("`~` must be followed by 0 or 1: write `~0` for `~`, and `~1` for `/`".into());
         }
         let name = name.replace("~1", "/").replace("~0", "~");
-        field(&name).map_err(|error| error.to_string())
+        // The member of a document may have an empty name.
+        Field::from_bytes(&from_text(&name)).map_err(|error| error.to_string())
     };
     let fields = names.split('/').map(unescaped).collect::<Result<_, String>>()?;
     Path::new(fields).map_err(|error| error.to_string())

@@ -239,6 +239,7 @@ impl Committer {
             Output::Misplaced { shard, dot, from } => {
                 tracing::error!(%shard, ?dot, ?from, "delta refused: its keys belong to another shard");
             }
+            Output::ArraysFolded { count } => self.metrics.array_folds.increment(count),
             Output::Repaired { shard, from, figures } => {
                 tracing::debug!(%shard, ?from, ?figures, "replica repaired");
                 self.metrics.repaired(figures);

@@ -42,8 +42,13 @@ impl Service {
         &self,
         caller: &Caller,
         options: CallOptions,
-        call: BatchCall,
+        mut call: BatchCall,
     ) -> Result<Served<BatchReply>, ServiceError> {
+        for request in call.operations.iter_mut().filter(|_| !matches!(caller, Caller::Peer)) {
+            if let Operation::Write(request) = &mut request.operation {
+                local::fit_to_version(self, &mut request.write)?;
+            }
+        }
         let here = |call| self.batch_as_holder(options.clone(), call);
         let divided = |call| DividedBatch { service: self, options: &options, whole: call }.run(here);
         if let Some(write) = call.pinned(self.shards).filter(|_| !matches!(caller, Caller::Peer)) {

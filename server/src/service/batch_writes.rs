@@ -82,7 +82,7 @@ impl<'a> BatchWrites<'a> {
                     has_such_type = true;
                 }
                 // A batch waits in vain only once.
-                Ok(Reply::Refused(Refusal::RightsLacking { .. })) => {
+                Ok(Reply::Refused(Refusal::RightsLacking { .. } | Refusal::ContextUnmet)) => {
                     self.consistency.timeout = Duration::ZERO;
                 }
                 _ => {}

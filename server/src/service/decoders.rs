@@ -33,7 +33,7 @@ use meridian_core::replica::write::{Write, WriteRequest, Written};
 use meridian_core::strong::{EntryChange, Precondition, StrongAnswer};
 use meridian_core::types::Value;
 use meridian_core::types::counter::CounterOp;
-use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_core::types::document::{JsonAction, JsonOp, JsonStep, JsonUpdate};
 use meridian_core::types::list::{Item, ListOp, ListPage};
 use meridian_core::types::policy::Policy;
 use meridian_core::types::set::SetOp;
@@ -112,6 +112,12 @@ fn calls() -> Vec<Vec<u8>> {
         Write::Json(vec![JsonOp {
             path: vec!["a".into()],
             action: JsonAction::Push(Json::array([Json::object([])])),
+        }]),
+        Write::Json(vec![JsonOp {
+            path: vec![JsonStep { text: "-1".into(), is_index: true }],
+            action: JsonAction::Update(
+                JsonUpdate { from: None, to: Some(Json::array([])), id: "id".into() }.into(),
+            ),
         }]),
         Write::Distinct { added: Sketch::of([&b"m"[..]]), estimates: true },
     ];

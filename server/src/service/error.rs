@@ -117,8 +117,12 @@ impl From<Refusal> for ServiceError {
             | Refusal::BoundedTakesNo(_) => Code::WrongType,
             Refusal::ValueTooLarge | Refusal::ArrayTooLong => Code::ValueTooLarge,
             Refusal::BatchTooLarge | Refusal::UnitTooLarge | Refusal::DocumentWork => Code::RequestTooLarge,
-            Refusal::TooManyOperations | Refusal::TooManyCounters => Code::TooManyOperations,
-            Refusal::TooManySiblings => Code::ContextTooOld,
+            Refusal::TooManyOperations | Refusal::TooManyCounters | Refusal::TooManyFields => {
+                Code::TooManyOperations
+            }
+            Refusal::TooManySiblings | Refusal::SlotDivided | Refusal::ContextUnmet => Code::ContextTooOld,
+            Refusal::PlaceChanged => Code::ConditionFailed,
+            Refusal::NotSwitched(_) => Code::NotAvailable,
             Refusal::CounterOverflow | Refusal::ScoreUndefined | Refusal::FractionInMap => Code::NotAnInteger,
             Refusal::PageRequired { .. } => Code::PageRequired,
             Refusal::ContextRequired => Code::ContextRequired,

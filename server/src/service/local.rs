@@ -16,6 +16,8 @@ use meridian_core::query::listing::{Entry, Position};
 use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::Write;
 use meridian_core::types::Failure;
+use meridian_core::types::Refusal;
+use meridian_core::types::document::JsonOp;
 use meridian_core::types::sorted::SortedOp;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -128,6 +130,18 @@ pub(super) fn check_policy(
         );
         return Err(ServiceError::new(Code::BucketInvalid, detail));
     }
+    Ok(())
+}
+
+/// Leaves a write with only what a node of 0.2.0 can decode, until the version switch.
+pub(super) fn fit_to_version(service: &Service, write: &mut Write) -> Result<(), ServiceError> {
+    let Write::Json(ops) = write else { return Ok(()) };
+    if service.node.membership().version().has_format(11) {
+        return Ok(());
+    } else if ops.iter().any(JsonOp::is_update) {
+        return Err(Refusal::NotSwitched("`update`").into());
+    }
+    ops.iter_mut().flat_map(|op| &mut op.path).for_each(|step| step.is_index = false);
     Ok(())
 }
 

@@ -16,10 +16,12 @@ use tokio::time::{Instant, sleep};
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(25);
 
-/// True if a request needs rights in case its key is a bounded counter.
+/// True if a request may have to wait: for rights in case its key is a bounded counter, or for what
+/// its context has seen in case it is a document.
 pub(super) fn may_need_rights(Request { bucket, operation, .. }: &Request) -> bool {
     let Operation::Write(request) = operation else { return false };
     match &request.write {
+        Write::Put { .. } | Write::Map(_) | Write::Json(_) if request.context.is_some() => true,
         Write::Counter(ops) => ops.iter().any(|op| matches!(op, CounterOp::Increment(..0))),
         Write::Put { .. } => bucket.database().is_some(),
         write => *write == Write::Delete,
@@ -28,7 +30,10 @@ pub(super) fn may_need_rights(Request { bucket, operation, .. }: &Request) -> bo
 
 /// True if a repetition may get another reply.
 pub(super) fn is_provisional(reply: &Reply) -> bool {
-    matches!(refusal(reply), Some(Refusal::RightsLacking { .. } | Refusal::Insufficient { .. }))
+    matches!(
+        refusal(reply),
+        Some(Refusal::RightsLacking { .. } | Refusal::Insufficient { .. } | Refusal::ContextUnmet)
+    )
 }
 
 /// Repeats a write while its reply says that rights are lacking. At a level above `local`, a value
@@ -47,7 +52,8 @@ pub(super) async fn repeat<F: Future<Output = Result<Reply, ServiceError>>>(
     }
     let lacks_rights = |reply: &Reply| matches!(refusal(reply), Some(Refusal::RightsLacking { .. }));
     service.metrics.rights_waits.increment(lacks_rights(&reply).into());
-    while lacks_rights(&reply) && began.elapsed() < consistency.timeout {
+    let must_wait = |reply: &Reply| lacks_rights(reply) || refusal(reply) == Some(&Refusal::ContextUnmet);
+    while must_wait(&reply) && began.elapsed() < consistency.timeout {
         tokio::select! {
             () = sleep((began.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX)) => reply = send().await?,
             () = service.state.stopped() => break,

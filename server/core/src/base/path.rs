@@ -143,12 +143,20 @@ impl Path {
     /// Returns [`NameError::Path`] if the path is deeper than [`DEPTH_MAX`] or longer than
     /// [`PATH_BYTES_MAX`].
     pub fn new(fields: Vec<Field>) -> Result<Self, NameError> {
-        let bytes: usize = fields.iter().map(|field| field.0.len()).sum();
-        if fields.len() <= DEPTH_MAX && bytes <= PATH_BYTES_MAX {
-            Ok(Path::of(&fields))
-        } else {
-            Err(NameError::Path)
-        }
+        let path = Path::of(&fields);
+        if path.is_valid() { Ok(path) } else { Err(NameError::Path) }
+    }
+
+    /// True unless [`Path::below`] has made the path too deep or too long for a row.
+    pub(crate) fn is_valid(&self) -> bool {
+        let bytes: usize = self.fields().iter().map(|field| field.0.len()).sum();
+        self.fields().len() <= DEPTH_MAX && bytes <= PATH_BYTES_MAX
+    }
+
+    /// Like [`Path::child`], without limits. Only a [valid](Path::is_valid) path may be stored.
+    pub(crate) fn below(&self, name: &[u8]) -> Path {
+        let fields = self.fields().iter().cloned().chain([Field(NameBytes::from_slice(name))]);
+        Path { kind: self.kind, fields: Some(fields.collect()) }
     }
 
     /// Like [`Path::new`], for a path of any kind. Only a map or a document has several names.

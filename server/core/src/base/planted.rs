@@ -197,6 +197,24 @@ pub enum Bug {
     MemberByDisk,
     /// Documents: a patch writes the members that it does not name too.
     PatchRewritesObject,
+    /// Documents: an edit of an item stores the whole array.
+    EditFoldsArray,
+    /// Documents: the items of all bases of an array have the same names.
+    BaseWithoutDot,
+    /// Documents: a removal in an array leaves no mark.
+    RemovalWithoutMark,
+    /// Documents: an object that a path implies has the timestamp of its write.
+    ImpliedObjectWins,
+    /// Documents: a write leaves a slot of which its context covers a part.
+    GrownSlotStays,
+    /// Documents: a write does not wait for the increments that its context has seen.
+    ContextNotAwaited,
+    /// Documents: an update changes places that no longer have the value that was read.
+    UpdateWithoutCheck,
+    /// Documents: an update adds the difference of two numbers.
+    UpdateAddsDifference,
+    /// Documents: an update pairs the items of arrays of one length by their positions.
+    PairedByPosition,
     /// Placements: a node outside keeps a write for holders that it cannot reach.
     HintKeptOutside,
     /// Placements: every data node holds the shards of a placement that its map lacks.

@@ -7,14 +7,20 @@
 //! Clients get a context as a token, with a checksum that is keyed by the cluster's secret.
 
 use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};
-use crate::base::id::Dot;
-use crate::causal::cell::{SLOT_SEEN_BYTES_MIN, SlotSeen};
+use crate::base::id::{Dot, OriginId, Seq};
+use crate::causal::cell::{RunningTotal, SLOT_SEEN_BYTES_MIN, Slot, SlotId, SlotSeen};
 use crate::causal::version_vector::{Anchors, VersionVector};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Maximum number of single deltas beside a vector. Beyond it, the lowest ones are dropped. This is
 /// safe: a write then removes less.
 pub const SINGLE_DOTS_MAX: usize = 64;
+/// The first slot in a context that names the writes to a document's numbers and arrays. No run has
+/// its origin.
+const SUMMANDS: SlotSeen = summand(OriginId(0), 1);
+/// Maximum number of origins with those. With more, a write waits for all that the context covers.
+const SUMMANDS_MAX: usize = 16;
 
 /// A set of deltas: all that a vector covers, and single ones beside it. This is a dotted version
 /// vector (after Preguiça et al., 2010): a client may have seen its own delta of a node and not the
@@ -112,7 +118,8 @@ impl Encode for Seen {
 pub struct Context {
     /// The deltas that the client has seen.
     pub seen: Seen,
-    /// The counter's slots as they were read, ascending. Empty for other types.
+    /// The counter's slots as they were read, ascending. For a document, see
+    /// [`Context::note_summands`]. Empty for other types.
     pub slots: Vec<SlotSeen>,
 }
 
@@ -121,6 +128,40 @@ impl Context {
     pub fn covers(&self, dot: Dot) -> bool {
         self.seen.covers(dot)
     }
+
+    /// Notes the last write of each origin to the numbers and arrays of a whole document that was
+    /// read. A node that has these can take the document back, even if it lacks other deltas.
+    ///
+    /// They have the form of slots, after [`SUMMANDS`], so that earlier releases take the context.
+    pub(crate) fn note_summands(&mut self, last: &BTreeMap<OriginId, Seq>) {
+        if self.slots.is_empty() && last.len() <= SUMMANDS_MAX {
+            self.slots.push(SUMMANDS);
+            self.slots.extend(last.iter().map(|(origin, seq)| summand(*origin, *seq)));
+        }
+    }
+
+    /// True if a replica has all increments and pushes that the client may have read in a document.
+    pub(crate) fn has_summands_in(&self, vector: &VersionVector) -> bool {
+        let Some((&SUMMANDS, summands)) = self.slots.split_first() else {
+            return vector.includes(&self.seen.vector)
+                && self.seen.dots.iter().all(|dot| vector.covers(*dot));
+        };
+        let mut dots = summands.iter().map(|slot| Dot::new(slot.id.origin, slot.last.seq));
+        // The answer to a write has narrowed its context to what that node had.
+        dots.all(|dot| vector.covers(dot) && self.covers(dot))
+    }
+
+    /// True if the client has seen some of the increments in a slot, and not the last one.
+    pub(crate) fn divides(&self, id: SlotId, slot: Slot) -> bool {
+        let open = id.birth.max(slot.base.seq + 1)..=slot.last.seq;
+        let seen = self.seen.vector.at(id.origin);
+        let is_open = |dot: &Dot| dot.origin == id.origin && open.contains(&dot.seq);
+        seen < slot.last.seq && (open.contains(&seen) || self.seen.dots.iter().any(is_open))
+    }
+}
+
+const fn summand(origin: OriginId, seq: Seq) -> SlotSeen {
+    SlotSeen { id: SlotId { origin, birth: seq }, last: RunningTotal { seq, total: 0 } }
 }
 
 impl Encode for Context {
@@ -140,7 +181,6 @@ impl Encode for Context {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::id::OriginId;
 
     fn dot(origin: u64, seq: u64) -> Dot {
         Dot::new(OriginId(origin), seq)

@@ -259,6 +259,11 @@ pub enum Output {
         /// Figures of the repair.
         figures: Figures,
     },
+    /// An edit has stored arrays of a document as one value each. To be counted.
+    ArraysFolded {
+        /// Their number.
+        count: u64,
+    },
     /// A repair was given up. Another one will follow. To be counted.
     RepairAborted {
         /// The shard of the replica.

@@ -47,7 +47,13 @@ pub fn write(
     let config = ReplicaConfig { removal_rows_max: REMOVAL_ROWS_MAX, ..ReplicaConfig::default() };
     let replica = Replica::open(shard, NOBODY, config, stored);
     let view = View::new(rows, reach.vector, now, KeyRef::key(shard, bucket, key)).plain(is_plain);
-    let author = Author { origin: NOBODY, clock: &mut Clock::default(), wall_ms: now.0, is_pinned: true };
+    let author = Author {
+        origin: NOBODY,
+        clock: &mut Clock::default(),
+        wall_ms: now.0,
+        is_pinned: true,
+        is_switched: true,
+    };
     // The anchor of a context is known only to the real replica.
     let without_context =
         request.context.as_ref().map(|_| WriteRequest { context: None, overwrites: true, ..request.clone() });

@@ -224,7 +224,11 @@ pub(crate) fn group_records(
 }
 
 /// Reads a document or a place in it, or a page of an object's members.
-fn read_document(view: View<'_>, request: &ReadRequest, found: ReadResult) -> Result<ReadResult, Failure> {
+fn read_document(
+    view: View<'_>,
+    request: &ReadRequest,
+    mut found: ReadResult,
+) -> Result<ReadResult, Failure> {
     let mut document =
         Document::open(view, DocumentRoom { fields: MEMBERS_READ_MAX, bytes: MAP_BYTES_READ_MAX });
     let Some(path) = document::steps(&request.path) else { return Ok(found) };
@@ -236,6 +240,9 @@ fn read_document(view: View<'_>, request: &ReadRequest, found: ReadResult) -> Re
         }
         _ => return Err(Refusal::WrongType { is: Type::Json }.into()),
     };
+    if path.is_empty() && request.part == Part::Whole {
+        found.context.note_summands(&document.summands);
+    }
     Ok(ReadResult { value: value.map(Value::Json), next: next.map(|last| last.as_bytes().into()), ..found })
 }
 

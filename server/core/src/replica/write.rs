@@ -21,7 +21,7 @@ use crate::store::range_tombstones::RANGE_TOMBSTONES_MAX;
 use crate::store::storage::StorageError;
 use crate::types::bounded::{Owners, Rights};
 use crate::types::counter::{CounterOp, Slots};
-use crate::types::document::{self, JsonAction};
+use crate::types::document::{self, EditedDocument, JsonAction};
 use crate::types::expiry::Life;
 use crate::types::list::{self, ListChange};
 use crate::types::map::ResetLimit;
@@ -91,6 +91,8 @@ pub struct Author<'a> {
     pub wall_ms: u64,
     /// True if the pin of the request lets this node apply a write that cannot be merged.
     pub is_pinned: bool,
+    /// True if the node may write what came with data format 11.
+    pub is_switched: bool,
 }
 
 /// The result of preparing a write.
@@ -105,6 +107,8 @@ pub struct PreparedWrite {
     pub slots: Vec<SlotSeen>,
     /// The time at which the key expires after the write, if it does.
     pub expiry: Option<ClusterTime>,
+    /// Number of a document's arrays that an edit has stored as one value.
+    pub folds: u64,
 }
 
 /// A function that returns the default type of the bucket's policy for a key that a write creates.
@@ -163,7 +167,14 @@ pub fn prepare(
     let (generation, hlc) = (life.generation, author.clock.stamp(author.wall_ms));
     let stamp = Stamp { dot: replica.next_dot(), hlc, generation };
     let mut slots = key.slots(key_type, write)?;
-    let (mut effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
+    let (mut effects, written, folds) = if let Write::Json(ops) = write {
+        let EditedDocument { effects, changed, folds } =
+            document::update(&key.target, shown.stored.view(), ops, (stamp, author.is_switched), planted)?;
+        (effects, Written::Json(changed), folds)
+    } else {
+        let (effects, written) = key.effects(write, key_type, &mut slots, stamp)?;
+        (effects, written, 0)
+    };
     let written = if let (Write::Put { .. }, Some(is)) = (&request.write, key_type) {
         Written::Put(is)
     } else {
@@ -190,7 +201,7 @@ pub fn prepare(
     // A request with a key leaves a receipt also if it changes nothing. Otherwise it could change
     // something when it comes again.
     if effects.is_empty() && request.keyed.is_none() {
-        return Ok(Some(PreparedWrite { delta: None, written, slots, expiry }));
+        return Ok(Some(PreparedWrite { delta: None, written, slots, expiry, folds }));
     }
     if !replica.has_room_for(author.origin) {
         return Err(Refusal::OriginsFull.into());
@@ -205,7 +216,7 @@ pub fn prepare(
     let receipts = request.keyed.map(ReceiptChange::Add);
     let delta = Delta { receipts, ..Delta::new(stamp.dot, deps, stamp.hlc, changes) };
     assert!(delta.is_valid(), "invalid delta: {delta:?}");
-    Ok(Some(PreparedWrite { delta: Some(delta), written, slots, expiry }))
+    Ok(Some(PreparedWrite { delta: Some(delta), written, slots, expiry, folds }))
 }
 
 /// Refuses a write that no key takes.
@@ -235,7 +246,7 @@ fn retyped(write: &Write, key_type: Option<Type>) -> Result<Option<Write>, Refus
         return Ok(key_type.and_then(|key_type| write.as_type(key_type)));
     };
     let write = Write::Json(write.on_document(&ROOT)?);
-    if write.size() > OPERATIONS_MAX { Err(Refusal::TooManyOperations) } else { Ok(Some(write)) }
+    if write.size() > OPERATIONS_MAX { Err(Refusal::TooManyFields) } else { Ok(Some(write)) }
 }
 
 /// The present state of the key that is written.
@@ -377,8 +388,10 @@ impl Existing<'_> {
         if let Write::Json(ops) = write
             && self.named.is_none()
             && !self.types.contains(&Type::Json)
-            && !ops.iter().any(|op| matches!(op.action, JsonAction::Merge(_) | JsonAction::Push(_)))
+            && !ops.iter().any(|op| matches!(op.action, JsonAction::Merge(_)))
+            && !write.adds_element()
             && ops.iter().any(|op| matches!(op.action, JsonAction::Increment(by) if by.whole().is_none()))
+            && (!self.types.is_empty() || policy(write)? != Some(Type::Json))
         {
             return Err(Refusal::FractionInMap.into());
         }
@@ -396,8 +409,8 @@ impl Existing<'_> {
         }
     }
 
-    /// Returns the effects of a write, and its result. `slots` is updated to the state after the
-    /// write.
+    /// Returns the effects of a write to anything but a document, and its result. `slots` is
+    /// updated to the state after the write.
     fn effects(
         &self,
         write: &Write,
@@ -439,11 +452,6 @@ impl Existing<'_> {
                 Ok((effects, Written::Distinct(change)))
             }
             (Write::Counter(ops), Some(Type::Bounded)) => self.change_bounded(ops, stamp),
-            (Write::Json(ops), _) => {
-                let (effects, changed) =
-                    document::update(&self.target, self.shown.stored.view(), ops, stamp, self.planted)?;
-                Ok((effects, Written::Json(changed)))
-            }
             (write, Some(key_type)) => {
                 let (effects, written) = update(&self.target, key_type, write, slots, stamp)?;
                 let mut effects = effects.into_iter().map(|effect| (Path::default(), effect)).collect();

@@ -45,12 +45,14 @@ impl Write {
         matches!(self, Write::List(ops) if ops.iter().any(|op| matches!(op, ListOp::Pop(_))))
     }
 
-    /// True if each node that takes the write adds an element of its own.
+    /// True if each node that takes the write may add an element of its own.
     pub fn adds_element(&self) -> bool {
         match self {
             Write::List(ops) => ops.iter().any(|op| matches!(op, ListOp::Push(..) | ListOp::Insert(..))),
             Write::Stream(ops) => ops.iter().any(|op| matches!(op, StreamOp::Append(..))),
-            Write::Json(ops) => ops.iter().any(|op| matches!(op.action, JsonAction::Push(_))),
+            Write::Json(ops) => ops.iter().any(|op| {
+                matches!(op.action, JsonAction::Push(_) | JsonAction::Insert(..) | JsonAction::Update(_))
+            }),
             _ => false,
         }
     }
@@ -70,7 +72,7 @@ impl Write {
     pub fn may_name_item(&self) -> bool {
         let is_index = |step: &[u8]| str::from_utf8(step).is_ok_and(|step| step.parse::<isize>().is_ok());
         match self {
-            Write::Json(ops) => ops.iter().flat_map(|op| &op.path).any(|step| is_index(step.as_bytes())),
+            Write::Json(ops) => ops.iter().flat_map(|op| &op.path).any(|step| is_index(step.text.as_bytes())),
             Write::Map(ops) => {
                 ops.iter().flat_map(|op| op.path.fields()).any(|step| is_index(step.as_bytes()))
             }
@@ -125,7 +127,8 @@ impl Write {
             }
             _ => return Err(Refusal::WrongType { is: Type::Json }),
         };
-        Ok([JsonOp { path: document::steps(path).ok_or(Refusal::NoPlace)?, action }].into())
+        let steps = document::steps(path).ok_or(Refusal::NoPlace)?;
+        Ok([JsonOp { path: steps.into_iter().map(Into::into).collect(), action }].into())
     }
 
     /// True if the write has a [`CounterOp::Fraction`].

@@ -28,8 +28,8 @@ const DECLARED: &str = "declared";
 
 /// The operations for which a policy can name a type, each with the types that support it.
 pub const OPERATIONS: [(&str, &[Type]); 8] = [
-    ("put", &[Type::Register, Type::Multi]),
-    ("increment", &[Type::Counter]),
+    ("put", &[Type::Register, Type::Multi, Type::Json]),
+    ("increment", &[Type::Counter, Type::Bounded]),
     ("add", &[Type::Set]),
     ("remove", &[Type::Set]),
     ("clear", &[Type::Set]),
@@ -145,7 +145,8 @@ pub(crate) fn choice(write: &Write) -> Option<&'static str> {
 /// it.
 fn operation(write: &Write) -> Option<&'static str> {
     Some(match write {
-        Write::Put { .. } => "put",
+        // In a bucket of documents, a write to a field must not create a map.
+        Write::Put { .. } | Write::Map(_) | Write::Json(_) => "put",
         Write::Counter(ops) => match ops.first()? {
             CounterOp::Increment(_) | CounterOp::Fraction(_) => "increment",
             CounterOp::Reset => return None,
@@ -184,12 +185,13 @@ mod tests {
         ] {
             let operation = operation(&write).unwrap();
             let (_, types) = OPERATIONS.iter().find(|(known, _)| *known == operation).unwrap();
-            let fitting: Vec<Type> =
-                Type::ALL.into_iter().filter(|is| !is.is_flat() && write.fits(*is)).collect();
+            let fitting: Vec<Type> = Type::ALL
+                .into_iter()
+                .filter(|is| (!is.is_flat() || *is >= Type::Bounded) && write.fits(*is))
+                .collect();
             assert_eq!(types.to_vec(), fitting, "{operation}");
         }
         assert_eq!(operation(&Write::Delete), None);
-        assert_eq!(operation(&Policy::default().write()), None);
     }
 
     #[test]

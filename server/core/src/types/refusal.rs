@@ -15,7 +15,7 @@ pub enum Refusal {
         types: Vec<Type>,
     },
     /// The type of the key does not support the operation.
-    #[error("a {} does not support this operation", is.as_str())]
+    #[error("a {} does not support this operation: {}", is.as_str(), way_out(*is))]
     WrongType {
         /// The type of the key.
         is: Type,
@@ -35,6 +35,26 @@ pub enum Refusal {
     /// The context is so old that the write would leave too many siblings.
     #[error("the context is too old: read the key again, or write without a context")]
     TooManySiblings,
+    /// The context has seen only some of the increments of a number that the write replaces.
+    #[error(
+        "the context is too old: a number was incremented since the read. Read the key again, or use `update`"
+    )]
+    SlotDivided,
+    /// The write stores a number or an array, and the node lacks increments or pushes that its
+    /// context may have seen. The write is repeated until its time is up.
+    #[error(
+        "this node has not received all that the context has seen: read the key again here, or use `update`"
+    )]
+    ContextUnmet,
+    /// A place that an update changes no longer has the value that the client has read.
+    #[error("the document has changed where the update differs from `from`: read it again")]
+    PlaceChanged,
+    /// The write sets too many fields of a document.
+    #[error("too many fields: a write may set 10000 fields of a document, split it")]
+    TooManyFields,
+    /// The write needs a feature of data format 11.
+    #[error("{0} needs the version switch: upgrade all nodes, and see `meridian cluster status`")]
+    NotSwitched(&'static str),
     /// The key to which the write gives an expiry time does not exist.
     #[error("the key does not exist: create it with PUT or POST")]
     KeyMissing,
@@ -145,18 +165,42 @@ pub enum Refusal {
     )]
     DocumentTooDeep,
     /// An array of a document would grow beyond its limits.
-    #[error(
-        "the array is too long: it takes 10000 pushes up to 512 KiB, and other changes up to 1 MiB: use a list"
-    )]
+    #[error("the array is too long: it takes 10000 pushes and 4 MiB: set it again, or use a list")]
     ArrayTooLong,
     /// A request reads, stores or searches too much of a document.
     #[error(
-        "the request is too large: it may read and store 16 MiB of a document, and search 64 MiB: split it, or use a shorter path"
+        "the request is too large: it may read and store 32 MiB of a document, and search 64 MiB: split it, or use a shorter path"
     )]
     DocumentWork,
     /// The version vector has no room for the origin of this node.
     #[error("too many nodes have started while one was away: start it, or remove it from the cluster")]
     OriginsFull,
+}
+
+/// Returns what a client can do with a key or field that has another type than it expects.
+fn way_out(is: Type) -> &'static str {
+    match is {
+        Type::Register | Type::Multi => {
+            "PUT replaces its whole value. To change fields or numbers, delete it and store it with ?type=json, or give its bucket the policy put=json"
+        }
+        Type::Json => {
+            "it takes PUT, PATCH, `update`, and `set`, `remove`, `increment` or `push` with a `path`"
+        }
+        Type::Map => "its operations need the `path` of a field. For another type, delete it first",
+        Type::Counter => "it takes `increment` and `reset`. For another type, delete it first",
+        Type::Bounded => "it takes `increment`. For another type, delete it first",
+        Type::Set => "it takes `add`, `remove` and `clear`. For another type, delete it first",
+        Type::Flag => "it takes `enable` and `disable`. For another type, delete it first",
+        Type::Max | Type::Min => "it takes `observe`. For another type, delete it first",
+        Type::Sorted => {
+            "it takes `score`, `increment`, `remove` and `clear`. For another type, delete it first"
+        }
+        Type::List => {
+            "it takes `push`, `pop`, `insert`, `replace`, `remove`, `trim` and `clear`. For another type, delete it first"
+        }
+        Type::Stream => "it takes `append`, `remove` and `trim`. For another type, delete it first",
+        Type::Distinct => "it takes `add`. For another type, delete it first",
+    }
 }
 
 /// The reason why a request failed: a refusal, or an error of the storage.

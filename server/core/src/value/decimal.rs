@@ -55,6 +55,12 @@ impl Decimal {
         Some(Decimal(if text.starts_with('-') { -units } else { units }))
     }
 
+    /// True for the text of a number that is not 0, but is rounded to 0.
+    pub fn vanishes(text: &[u8]) -> bool {
+        let mut mantissa = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+        Decimal::parse(text) == Some(Decimal(0)) && mantissa.any(|digit| matches!(digit, b'1'..=b'9'))
+    }
+
     /// Returns the number if it has no fraction.
     pub fn whole(self) -> Option<i128> {
         (self.0 % ONE == 0).then_some(self.0 / ONE)

@@ -15,6 +15,8 @@ const TAG_BYTES: usize = 16;
 const STEP_BYTES: usize = NUMBER_BYTES + TAG_BYTES;
 /// The number between those of pushes to the front and to the back.
 const MIDDLE: u64 = 1 << 63;
+/// The number of the base of a document's array, which sorts before its pushes.
+const BASE: u64 = MIDDLE / 2;
 /// The distance of a new step from its only neighbour.
 const STRIDE: u64 = 1 << 32;
 
@@ -91,6 +93,23 @@ impl ItemId {
     /// Returns the id of a push.
     pub(crate) fn pushed(number: u64, tag: StepTag) -> ItemId {
         ItemId([&number.to_be_bytes()[..], &tag.0].concat())
+    }
+
+    /// Returns the id of the base of a document's array, which a write has stored. An array inside
+    /// the text of another one has no write of its own.
+    pub(crate) fn of_base(dot: Option<Dot>) -> ItemId {
+        ItemId::pushed(BASE, dot.map_or(StepTag([0; TAG_BYTES]), |dot| StepTag::new(dot, 0, End::Back)))
+    }
+
+    /// True if a push with this id follows the base of its array, and lies inside no other push.
+    pub(crate) fn is_appended(id: &[u8]) -> bool {
+        id.len() == STEP_BYTES && number(id) > BASE
+    }
+
+    /// Iterates over the bytes of the implied id of an item in the base or push that has this id.
+    pub(crate) fn item_bytes(&self, index: u32) -> impl Iterator<Item = u8> {
+        let number = (u64::from(index) + 1) * STRIDE;
+        self.0.iter().copied().chain(number.to_be_bytes()).chain([0; TAG_BYTES])
     }
 
     /// Returns an id between those of two neighbours; `None` if it would be too long.

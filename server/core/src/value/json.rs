@@ -63,6 +63,11 @@ impl Json {
         Json(String::from_utf8_lossy(text).into())
     }
 
+    /// Takes the text of a value inside another one.
+    pub(crate) fn part(text: &str) -> Json {
+        Json(text.into())
+    }
+
     /// Creates an object.
     pub fn object(members: impl IntoIterator<Item = (String, Json)>) -> Json {
         let member =
@@ -72,7 +77,13 @@ impl Json {
 
     /// Creates an array.
     pub fn array(items: impl IntoIterator<Item = Json>) -> Json {
-        Json(["[", &items.into_iter().map(|item| item.0).collect::<Vec<_>>().join(","), "]"].concat())
+        let mut text = String::from("[");
+        for item in items {
+            text.push_str(if text.len() > 1 { "," } else { "" });
+            text.push_str(&item.0);
+        }
+        text.push(']');
+        Json(text)
     }
 
     /// Joins arrays into one.
@@ -100,6 +111,10 @@ impl Json {
 
     /// Returns the members of an object. Of two with one name, the later counts.
     pub fn members(&self) -> Option<BTreeMap<String, Json>> {
+        // Each object of a document has this register.
+        if self.0 == "{}" {
+            return Some(BTreeMap::new());
+        }
         let members: BTreeMap<String, &RawValue> =
             serde_json::from_str(self.text_of(JsonKind::Object)?).ok()?;
         Some(members.into_iter().map(|(name, value)| (name, Json(value.get().into()))).collect())
@@ -116,15 +131,9 @@ impl Json {
         self.item_range(step).map(|range| Json(self.0[range].into())).or_else(|| self.members()?.remove(step))
     }
 
-    /// Replaces the item with an index, or removes it. Returns `None` if there is no such item.
-    pub(crate) fn with_item(&self, step: &str, new: Option<&Json>) -> Option<Json> {
-        let range = self.item_range(step)?;
-        let (before, after) = (&self.0[..range.start], &self.0[range.end..]);
-        Some(Json(match (new, after.strip_prefix(',')) {
-            (Some(new), _) => [before, &new.0, after].concat(),
-            (None, Some(rest)) => [before, rest].concat(),
-            (None, None) => [before.trim_end_matches(','), after].concat(),
-        }))
+    /// Iterates over the texts of an array's items.
+    pub fn items(&self) -> impl Iterator<Item = &str> {
+        self.item_ranges().into_iter().flatten().map(|range| &self.0[range])
     }
 
     fn item_range(&self, step: &str) -> Option<Range<usize>> {
@@ -134,7 +143,7 @@ impl Json {
     }
 
     /// Iterates over the bytes of an array's items, without allocations.
-    fn item_ranges(&self) -> Option<impl Iterator<Item = Range<usize>>> {
+    pub(crate) fn item_ranges(&self) -> Option<impl Iterator<Item = Range<usize>>> {
         let (mut level, mut start, mut end) = (0, 1, 0);
         let ranges = tokens(self.text_of(JsonKind::Array)?).filter_map(move |token| {
             let ends_item = level == 1 && matches!(token, "," | "]");
@@ -145,9 +154,12 @@ impl Json {
         Some(ranges.filter(|range| !range.is_empty()))
     }
 
-    /// Returns the sum of a number and an amount; `None` if it is no [`Decimal`].
+    /// Returns the sum of a number and an amount; `None` if it is no [`Decimal`]. A number with a
+    /// point keeps one, because many languages tell integers from floats by it.
     pub fn plus(&self, amount: Decimal) -> Option<Json> {
-        Decimal::parse(self.0.as_bytes()).map(|number| number.plus(amount).into())
+        let sum = Decimal::parse(self.0.as_bytes())?.plus(amount);
+        let needs_point = self.0.contains(['.', 'e', 'E']) && sum.whole().is_some();
+        Some(if needs_point { Json(alloc::format!("{sum}.0")) } else { sum.into() })
     }
 
     /// Applies this value as a merge patch (RFC 7396).
@@ -232,7 +244,8 @@ impl From<Decimal> for Json {
     }
 }
 
-fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
+/// Iterates over the strings in a JSON text, and over the single characters between them.
+pub(crate) fn tokens(mut text: &str) -> impl Iterator<Item = &str> {
     core::iter::from_fn(move || {
         let (bytes, mut last) = (text.as_bytes(), 0);
         if *bytes.first()? == b'"' {

@@ -10,6 +10,7 @@ use crate::http::exchange::Exchange;
 use crate::http::json_fields::JsonFields;
 use crate::http::parameters::{LIMIT_USUAL, text_of, time_to_live};
 use crate::http::{body, names};
+use crate::service::error::ServiceError;
 use crate::service::request::{CallOptions, ListCall, ReadCall, WriteCall};
 use hyper::Method;
 use hyper::body::Incoming;
@@ -18,6 +19,7 @@ use meridian_api::{input, ttl};
 use meridian_core::base::name::Bucket;
 use meridian_core::causal::cell::Type;
 use meridian_core::query::listing::{Entry, ListedValue, Query};
+use meridian_core::types::Refusal;
 use meridian_core::types::policy::{self, OPERATIONS, Policy};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -73,7 +75,14 @@ pub(in crate::http) async fn respond(
         Method::PUT => {
             service.expect_write(caller, &Bucket::policies(), &policy::key_of(&bucket), false)?;
             let (body, _share) = body::read(app, body, POLICY_BYTES_MAX, Code::RequestTooLarge).await?;
-            change(exchange, &bucket, Some(&parse(&body)?)).await?
+            let policy = parse(&body)?;
+            // A node of 0.2.0 would create keys of other types in the bucket.
+            let is_new =
+                policy.defaults.iter().any(|(_, default)| matches!(default, Type::Json | Type::Bounded));
+            if is_new && !service.node.membership().version().has_format(11) {
+                return Err(ServiceError::from(Refusal::NotSwitched("this default type")).into());
+            }
+            change(exchange, &bucket, Some(&policy)).await?
         }
         Method::DELETE => change(exchange, &bucket, None).await?,
         _ => read(exchange, &bucket).await?,

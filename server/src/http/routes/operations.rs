@@ -8,6 +8,7 @@ mod document;
 use crate::http::answer::ApiError;
 use crate::http::names::{field, key_type, member};
 use crate::http::parameters::{text_of, time_to_live};
+use crate::service::error::ServiceError;
 use json::{JsonOperation, invalid};
 use meridian_api::error::Code;
 use meridian_api::input;
@@ -16,6 +17,7 @@ use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::Path;
 use meridian_core::causal::cell::Type;
 use meridian_core::replica::write::{OPERATIONS_MAX, Write};
+use meridian_core::types::Refusal;
 use meridian_core::types::counter::CounterOp;
 use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::flag::FlagOp;
@@ -27,7 +29,7 @@ use serde_json::value::RawValue;
 
 pub(super) use json::value_of;
 
-const OPERATIONS: [&str; 20] = [
+const OPERATIONS: [&str; 21] = [
     "increment",
     "reset",
     "add",
@@ -45,6 +47,7 @@ const OPERATIONS: [&str; 20] = [
     "trim",
     "append",
     "merge",
+    "update",
     "restore",
     "expire",
     "persist",
@@ -74,7 +77,7 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError>
     let write = match ops.iter().filter(|op| op.path.is_some()).count() {
         _ if ops.iter().any(document::is_named_by) => {
             ops.iter().try_for_each(|op| check_fields(op, document::fields_of(op)?))?;
-            Write::Json(ops.iter().map(document::operation).collect::<Result<_, _>>()?)
+            check_fields_set(Write::Json(ops.iter().map(document::operation).collect::<Result<_, _>>()?))?
         }
         0 if ops.is_empty() && lifetime != Lifetime::Usual => Write::Touch,
         0 => merge(ops.iter().map(key_write).collect::<Result<_, _>>()?)?,
@@ -93,13 +96,38 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError>
 /// # Errors
 /// 400 if it is not JSON, 413 for too many fields, and 415 for another kind of patch.
 pub(in crate::http) fn patch(declared: Option<ContentType>, body: &[u8]) -> Result<Write, ApiError> {
+    let declares = |name| declared.as_ref().is_some_and(|it| it.as_str().to_ascii_lowercase().contains(name));
     // As a merge patch, its list of operations would replace the document.
-    if declared.is_some_and(|it| it.as_str().to_ascii_lowercase().contains("json-patch")) {
+    if declares("json-patch") || !declares("merge-patch") && is_json_patch(body) {
         let detail = "JSON Patch (RFC 6902) is not supported: send application/merge-patch+json";
         return Err(ApiError::new(Code::EncodingUnsupported, detail));
     }
     let op = JsonOp { path: Vec::new(), action: JsonAction::Merge(document::value(body)?) };
-    check_size([op.size()].into_iter()).map(|()| Write::Json(vec![op]))
+    check_fields_set(Write::Json(vec![op]))
+}
+
+/// True for a list of operations of JSON Patch.
+fn is_json_patch(body: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct PatchOperation {
+        op: String,
+        path: String,
+    }
+    let is_known = |PatchOperation { op, path }: &PatchOperation| {
+        ["add", "remove", "replace", "move", "copy", "test"].contains(&op.as_str())
+            && (path.is_empty() || path.starts_with('/'))
+    };
+    let operations = input::text(body).ok().and_then(|text| serde_json::from_str::<Vec<_>>(text).ok());
+    operations.is_some_and(|operations| !operations.is_empty() && operations.iter().all(is_known))
+}
+
+/// Refuses a write that sets too many fields of a document.
+fn check_fields_set(write: Write) -> Result<Write, ApiError> {
+    if write.size() > OPERATIONS_MAX {
+        Err(ServiceError::from(Refusal::TooManyFields).into())
+    } else {
+        Ok(write)
+    }
 }
 
 fn changes_lifetime(op: &JsonOperation<'_>) -> bool {
@@ -208,7 +236,10 @@ fn key_write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
 /// Converts an operation on a field of a map.
 fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
     let names = op.path.as_deref().unwrap_or_default();
-    let path = Path::new(names.iter().map(|name| field(name)).collect::<Result<_, _>>()?)?;
+    if names.iter().any(|step| step.is_index) {
+        return Err(invalid("only a json has arrays: the name of a map's field must be a string"));
+    }
+    let path = Path::new(names.iter().map(|step| field(&step.text)).collect::<Result<_, _>>()?)?;
     let named = op.leaf_type.as_deref().map(key_type).transpose()?;
     if op.op == "score"
         || op.member.is_some()
@@ -252,6 +283,8 @@ fn check_fields(op: &JsonOperation<'_>, known: &[&str]) -> Result<(), ApiError> 
         ("before", op.before.is_some()),
         ("length", op.length.is_some()),
         ("fields", op.fields.is_some()),
+        ("from", op.from.is_some()),
+        ("to", op.to.is_some()),
     ];
     match given.into_iter().find(|(field, given)| *given && !known.contains(field)) {
         Some(("ttl", _)) if op.op != "persist" => {

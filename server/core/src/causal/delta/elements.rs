@@ -45,7 +45,10 @@ fn is_element(kind: PathKind, name: &[u8], value: &[u8]) -> bool {
         (PathKind::Stream, _) => EntryId::from_bytes(name).is_some() && EntryFields::is_valid(value),
         (PathKind::Group, _) => group_record::is_element(name, value),
         (PathKind::Distinct, [number]) => Sketch::from_part(*number, value).is_some(),
-        (PathKind::Json, []) => Json::parse(value).is_ok_and(|json| json.as_str().len() == value.len()),
+        // A mark has no value.
+        (PathKind::Json, []) => {
+            value.is_empty() || Json::parse(value).is_ok_and(|json| json.as_str().len() == value.len())
+        }
         (PathKind::Distinct | PathKind::Map | PathKind::Rights | PathKind::Json, _) => false,
     }
 }

@@ -13,7 +13,7 @@ use crate::causal::context::{Context, Seen};
 use crate::causal::delta::{Change, Delta, SlotEnd};
 use crate::causal::version_vector::VersionVector;
 use crate::node::shard::Job;
-use crate::node::{Node, Step};
+use crate::node::{Node, Output, Step};
 use crate::replica::Replica;
 use crate::replica::expire::PurgeList;
 use crate::replica::read::{self, ReadResult};
@@ -269,15 +269,30 @@ impl Node {
         let view = View::new(&live_rows, replica.vector(), now, key).plain(is_plain);
         let wall_ms = self.cluster_clock.wall_ms(step.now);
         let is_pinned = key.bucket.is_queue() || request.pinning.allows(self.pin, self.config.planted);
-        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_pinned };
+        let is_switched = self.versions.own().has_format(11);
+        let is_served = self.serves(key.shard);
+        let author =
+            Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_pinned, is_switched };
         let policies =
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
-        let default_type =
-            |write: &Write| if is_plain { Ok(None) } else { policies.default_of(key.bucket, write) };
+        let default_type = |write: &Write| {
+            let default = if is_plain { None } else { policies.default_of(key.bucket, write)? };
+            // As in `keeps`: these types need the value that the holders have.
+            if !is_served
+                && matches!(default, Some(Type::Bounded | Type::Json))
+                && default.is_some_and(|is| write.fits(is))
+            {
+                return Err(Refusal::Moved.into());
+            }
+            Ok(default)
+        };
         let owners = |rights: &Rights| self.settling.owners(&self.membership, now, key, rights);
         let made = write::prepare(replica, view, author, &default_type, default_ttl, &owners, request);
         if let Err(Failure::Refused(Refusal::RightsLacking { wanted })) = made {
             self.ask_for_rights(step, key, Some(wanted))?;
+        }
+        if let Ok(Some(PreparedWrite { folds: count @ 1.., .. })) = made {
+            self.turn.outputs.push(Output::ArraysFolded { count });
         }
         made
     }

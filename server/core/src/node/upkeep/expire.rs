@@ -239,7 +239,13 @@ impl Node {
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
         let rows = replica.live_rows(&rows, &self.origins);
         let wall_ms = self.cluster_clock.wall_ms(step.now);
-        let author = Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_pinned: true };
+        let author = Author {
+            origin: replica.author(),
+            clock: &mut self.clock,
+            wall_ms,
+            is_pinned: true,
+            is_switched: false,
+        };
         if let Some(delta) = expire::deletion(replica, &rows, author, now, end, list)? {
             self.apply_new(step, shard, delta)?;
         }

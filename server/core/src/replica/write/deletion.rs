@@ -152,6 +152,9 @@ impl Existing<'_> {
             effects.append(&mut map::removal(view, context, room)?);
         }
         for kind in parts.flat_kinds().filter(|kind| takes(Type::of_paths(*kind))) {
+            if kind == PathKind::Json {
+                map::check_undivided(view.at(kind.top()), context)?;
+            }
             effects.append(&mut map::removal(view.at(kind.top()), context, room)?);
         }
         Ok(effects)

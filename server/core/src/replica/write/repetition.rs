@@ -62,7 +62,8 @@ pub fn repeated(view: View<'_>, request: &WriteRequest, copy: Dot) -> Result<Pre
         (_, Some(key_type)) => present(view, &head, key_type, &slots),
     };
     let exists = found.is_some() || view.is_plain && key_type == Some(Type::Counter) && head.has_type();
-    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry: head.expiry().filter(|_| exists) })
+    let expiry = head.expiry().filter(|_| exists);
+    Ok(PreparedWrite { delta: None, written, slots: slots.seen(), expiry, folds: 0 })
 }
 
 /// Returns the names of the elements that a delta has stored in the key, ascending. The list is

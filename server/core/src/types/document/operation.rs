@@ -1,18 +1,34 @@
-//! The operations on a document, and their results on a value in memory.
+//! The operations on a document.
 
 use crate::types::Refusal;
 use crate::value::decimal::Decimal;
 use crate::value::json::{Json, JsonKind};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+
+/// Maximum number of fields that one write sets: as many as one read returns. A larger write is
+/// refused.
+pub const FIELDS_MAX: usize = 10_000;
+/// Number of fields that count as one operation of a request.
+const FIELDS_PER_OPERATION: usize = 10;
 
 /// One operation on a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonOp {
-    /// The names of members and the [indexes](Json::child) of items that lead to the place.
-    pub path: Vec<String>,
+    /// The steps that lead to the place.
+    pub path: Vec<JsonStep>,
     /// The change. All but a removal create the objects on the path that are missing.
     pub action: JsonAction,
+}
+
+/// The name of a member, or the index of an item. A negative index counts from the end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JsonStep {
+    /// The name, or the digits of the index.
+    pub text: String,
+    /// True if the step can only name an item. Otherwise the value at its place decides.
+    pub is_index: bool,
 }
 
 /// A change of one place.
@@ -28,74 +44,73 @@ pub enum JsonAction {
     Increment(Decimal),
     /// Appends the items of this array to an array, or to `[]`.
     Push(Json),
+    /// Puts the items of this array before the item at a position, or after the last one.
+    Insert(usize, Json),
+    /// Writes the differences between two values.
+    Update(Box<JsonUpdate>),
+}
+
+/// A value as a client has read it, and as it wants it to be. `None` is a missing value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JsonUpdate {
+    /// The value that was read. Each place that changes must still have it.
+    pub from: Option<Json>,
+    /// The new value.
+    pub to: Option<Json>,
+    /// The member by which the objects in an array are recognized.
+    pub id: String,
+}
+
+impl<T: Into<String>> From<T> for JsonStep {
+    fn from(text: T) -> JsonStep {
+        JsonStep { text: text.into(), is_index: false }
+    }
 }
 
 impl JsonOp {
-    /// Returns the value that the operation stores.
+    /// Returns the value from which the operation stores.
     pub fn value(&self) -> Option<&Json> {
         match &self.action {
-            JsonAction::Set(value) | JsonAction::Merge(value) | JsonAction::Push(value) => Some(value),
+            JsonAction::Set(value)
+            | JsonAction::Merge(value)
+            | JsonAction::Push(value)
+            | JsonAction::Insert(_, value) => Some(value),
+            JsonAction::Update(update) => update.to.as_ref(),
             JsonAction::Remove | JsonAction::Increment(_) => None,
         }
     }
 
-    /// Returns the number of fields that the operation writes.
-    pub fn size(&self) -> usize {
+    /// Returns the number of fields in the value of the operation, and at least 1.
+    pub fn fields(&self) -> usize {
         self.value().map_or(0, Json::field_count).max(1)
+    }
+
+    /// Returns the number of operations for which this one counts in a request.
+    pub fn size(&self) -> usize {
+        // An update counts only what it changes, and an array limits its own rows.
+        if self.is_update() || self.path.iter().any(|step| step.is_index) {
+            return 1;
+        }
+        self.fields().div_ceil(FIELDS_PER_OPERATION)
+    }
+
+    /// True for [`JsonAction::Update`].
+    pub fn is_update(&self) -> bool {
+        matches!(self.action, JsonAction::Update(_))
+    }
+
+    /// True if the operation replaces a value with one that has a number or an array. That value
+    /// may contain increments or pushes that its author has read.
+    pub(super) fn may_store_sum(&self) -> bool {
+        let (JsonAction::Set(value) | JsonAction::Merge(value)) = &self.action else { return false };
+        value.tokens().any(|token| token == "[" || token.starts_with(|first: char| first.is_ascii_digit()))
     }
 }
 
-impl JsonAction {
-    /// Returns a value after the change of a place in it. `None` is a missing value.
-    ///
-    /// # Errors
-    /// The path leads to no place, or the change does not fit the value there.
-    pub fn applied(&self, old: Option<Json>, path: &[String]) -> Result<Option<Json>, Refusal> {
-        let Some((step, rest)) = path.split_first() else { return self.result(old) };
-        let removes = *self == JsonAction::Remove;
-        if let Some(array) = old.as_ref().filter(|old| old.kind() == JsonKind::Array)
-            && let Some(item) = array.child(step)
-        {
-            return Ok(array.with_item(step, self.applied(Some(item), rest)?.as_ref()));
-        }
-        let mut members = match old.as_ref().map_or_else(|| Some([].into()), Json::members) {
-            Some(members) if !removes || members.contains_key(step) => members,
-            _ if removes => return Ok(old),
-            _ => return Err(Refusal::NoPlace),
-        };
-        let new = self.applied(members.remove(step), rest)?;
-        members.extend(new.map(|new| (step.clone(), new)));
-        Ok(Some(Json::object(members)))
+/// Refuses an increment or a push to a value of another kind.
+pub(super) fn check_kind(kind: Option<JsonKind>, wanted: JsonKind) -> Result<(), Refusal> {
+    if kind.is_none_or(|kind| kind == wanted) {
+        return Ok(());
     }
-
-    /// Refuses an increment or a push to a value of another kind.
-    pub(super) fn check(&self, kind: Option<JsonKind>) -> Result<(), Refusal> {
-        match (self, kind) {
-            (JsonAction::Increment(_), Some(kind)) if kind != JsonKind::Number => {
-                Err(Refusal::WrongValue("a number"))
-            }
-            (JsonAction::Push(_), Some(kind)) if kind != JsonKind::Array => {
-                Err(Refusal::WrongValue("an array"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn result(&self, old: Option<Json>) -> Result<Option<Json>, Refusal> {
-        self.check(old.as_ref().map(Json::kind))?;
-        Ok(match self {
-            JsonAction::Remove => None,
-            JsonAction::Set(value) => Some(value.clone()),
-            JsonAction::Merge(patch) => {
-                (patch.kind() != JsonKind::Null).then(|| patch.clone().merged_into(old))
-            }
-            JsonAction::Push(items) => Some(Json::joined(old.into_iter().chain([items.clone()]))),
-            JsonAction::Increment(amount) => {
-                let old = old.map_or(Some(Decimal(0)), |old| Decimal::parse(old.as_str().as_bytes()));
-                let range = Decimal::of_whole(i64::MIN.into())..=Decimal::of_whole(i64::MAX.into());
-                let sum = old.map(|old| old.plus(*amount)).filter(|sum| range.contains(sum));
-                Some(sum.ok_or(Refusal::CounterOverflow)?.into())
-            }
-        })
-    }
+    Err(Refusal::WrongValue(if wanted == JsonKind::Number { "a number" } else { "an array" }))
 }

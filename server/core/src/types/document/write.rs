@@ -1,230 +1,268 @@
-//! Turning the operations on a document into effects.
+//! The changes of single places: setting, removing, adding and inserting.
 
-use super::operation::{JsonAction, JsonOp};
-use super::place;
-use super::read::{Document, DocumentRoom, PlaceRow};
-use crate::base::name::ContentType;
+use super::draft::{ArraySize, Document, NewRegister, Reach};
+use super::items::Run;
+use super::operation::{FIELDS_MAX, JsonStep, check_kind};
+use super::place::{self, Place, PlaceName};
 use crate::base::path::Path;
-use crate::base::planted::{Bug, Planted};
-use crate::causal::cell::{Blob, Head, SlotUnit, VALUE_BYTES_MAX};
-use crate::causal::delta::{self, Effect};
-use crate::types::counter::Slots;
-use crate::types::map::{self, ResetLimit};
-use crate::types::{Failure, Refusal, Stamp, Target, View, head_if_missing, register};
+use crate::base::planted::Bug;
+use crate::causal::cell::VALUE_BYTES_MAX;
+use crate::causal::context::Context;
+use crate::types::{Failure, Refusal, Stamp};
 use crate::value::decimal::Decimal;
 use crate::value::item_id::{End, ItemId, StepTag};
-use crate::value::json::{Json, JsonKind, NESTING_MAX};
-use alloc::string::String;
+use crate::value::json::{Json, JsonKind};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-/// Limits of an array that takes a further push: its pushes since it was last replaced, and its
-/// bytes. Concurrent pushes may exceed them, and the array must still fit into one value.
-const PUSHES_MAX: usize = 10_000;
-const PUSHED_BYTES_MAX: usize = 512 << 10;
-/// Maximum number of bytes to which a change of an item lets its array grow.
-const EDITED_BYTES_MAX: usize = 1 << 20;
-/// The amount that one write may read and store. A larger write is refused.
-const ROOM: DocumentRoom = DocumentRoom { fields: 100_000, bytes: 16 << 20 };
-
-/// Returns the effects of a write, and the number of values that it has set or removed. `stored`
-/// has the hidden rows too.
-pub(crate) fn update(
-    target: &Target<'_>,
-    stored: View<'_>,
-    ops: &[JsonOp],
-    stamp: Stamp,
-    planted: Planted,
-) -> Result<(Vec<(Path, Effect)>, u64), Failure> {
-    let mut edit = DocumentEdit { document: Document::open(target.view, ROOM), changed: 0, stamp, planted };
-    let pushes = |op: &JsonOp| matches!(op.action, JsonAction::Push(_));
-    // Each push reads its array, so a series of them becomes one.
-    for series in ops.chunk_by(|one, next| pushes(one) && pushes(next) && one.path == next.path) {
-        let items = || Json::joined(series.iter().filter_map(JsonOp::value).cloned());
-        let joined = (series.len() > 1).then(|| JsonAction::Push(items()));
-        match edit.run(&series[0].path, joined.as_ref().unwrap_or(&series[0].action)) {
-            Err(Failure::Refused(Refusal::PageRequired { .. })) => return Err(Refusal::DocumentWork.into()),
-            result => result?,
-        }
-        edit.changed += series.len() as u64 - 1;
-    }
-    let changed = edit.changed;
-    Ok((edit.effects(target, stored)?, changed))
-}
+/// Number of items whose move within an array counts as one searched byte.
+const MOVED_ITEMS_PER_BYTE: usize = 4;
 
 /// A document while the operations of a write change it.
-struct DocumentEdit<'a> {
-    document: Document<'a>,
-    changed: u64,
-    stamp: Stamp,
-    planted: Planted,
+pub(super) struct DocumentEdit<'a> {
+    pub(super) document: Document<'a>,
+    /// Number of values that were set or removed.
+    pub(super) changed: u64,
+    /// Number of arrays that were stored as one value.
+    pub(super) folds: u64,
+    /// Number of fields that updates have changed.
+    pub(super) updated: usize,
+    /// The reach of the removals of the present operation.
+    pub(super) reach: Reach,
+    pub(super) context: Option<&'a Context>,
+    pub(super) stamp: Stamp,
+    /// Number of runs that were added, which tells their ids apart.
+    pub(super) runs: u16,
 }
 
 impl DocumentEdit<'_> {
-    fn run(&mut self, path: &[String], action: &JsonAction) -> Result<(), Failure> {
-        if path.len() > NESTING_MAX {
-            return Err(Refusal::DocumentTooDeep.into());
+    /// Follows a path, and implies the objects on it that are missing.
+    pub(super) fn reach(&mut self, path: &[JsonStep]) -> Result<Place, Failure> {
+        let mut at = Place::root();
+        for step in path {
+            let kind = self.document.kind_at(&at)?;
+            if matches!(kind, Some(JsonKind::Object) | None) && !step.is_index {
+                self.imply(&at, Json::object([]))?;
+                at = at.member(&step.text, self.document.text_members(&at)?.remove(&step.text))?;
+            } else {
+                let position = self.position(&at, kind, step)?.ok_or(Refusal::NoPlace)?;
+                at = self.document.item(&at, position)?;
+            }
         }
-        let found =
-            if *action == JsonAction::Remove { self.document.find(path)? } else { Some(self.reach(path)?) };
-        let Some((at, rest)) = found else { return Ok(()) };
-        match action {
-            _ if !rest.is_empty() => return self.change_item(&at, rest, action),
-            JsonAction::Merge(patch) => return self.merge(&at, patch.clone()),
-            JsonAction::Remove if self.document.kind_at(&at)?.is_none() => return Ok(()),
-            JsonAction::Remove if path.is_empty() => self.replace(&at, Json::object([]))?,
-            JsonAction::Remove => self.remove(&at),
-            JsonAction::Set(value) => self.replace(&at, value.clone())?,
-            JsonAction::Increment(amount) => self.increment(&at, action, *amount)?,
-            JsonAction::Push(items) => self.push(&at, action, items)?,
+        Ok(at)
+    }
+
+    /// Removes the member or the item at a path, if there is one. A missing index is refused.
+    pub(super) fn remove(&mut self, path: &[JsonStep]) -> Result<(), Failure> {
+        let mut at = Place::root();
+        for (depth, step) in path.iter().enumerate() {
+            let kind = self.document.kind_at(&at)?;
+            if kind == Some(JsonKind::Object) && !step.is_index {
+                let text = self.document.text_members(&at)?.remove(&step.text);
+                // No row has a path that is too long.
+                let Ok(member) = at.member(&step.text, text) else { return Ok(()) };
+                at = member;
+                continue;
+            }
+            match self.position(&at, kind, step)? {
+                Some(position) if depth + 1 == path.len() => return self.remove_item(&at, position),
+                Some(position) => at = self.document.item(&at, position)?,
+                None if path[depth..].iter().any(|step| step.is_index) => return Err(Refusal::NoPlace.into()),
+                None => return Ok(()),
+            }
+        }
+        if self.document.kind_at(&at)?.is_none() {
+            return Ok(());
         }
         self.changed += 1;
-        Ok(())
+        if at.is_root() { self.replace(&at, Json::object([])) } else { self.remove_member(&at) }
     }
 
-    /// Like [`Document::find`], but creates the objects that are missing.
-    fn reach<'p>(&mut self, path: &'p [String]) -> Result<(Path, &'p [String]), Failure> {
-        let mut at = place::root();
-        for (depth, step) in path.iter().enumerate() {
-            match self.document.kind_at(&at)? {
-                Some(JsonKind::Array) => return Ok((at, &path[depth..])),
-                Some(JsonKind::Object) | None => self.keep_object(&at)?,
-                Some(_) => return Err(Refusal::NoPlace.into()),
-            }
-            at = place::member(&at, step)?;
-        }
-        Ok((at, &[]))
-    }
-
-    /// Gives an object its register if it has none, so that it stays without members.
-    fn keep_object(&mut self, at: &Path) -> Result<(), Failure> {
-        if self.document.register(at)?.is_none() { self.store(at, Json::object([])) } else { Ok(()) }
-    }
-
-    fn merge(&mut self, at: &Path, patch: Json) -> Result<(), Failure> {
-        let Some(members) = patch.members() else {
-            let removes = patch.kind() == JsonKind::Null && *at != place::root();
-            self.changed += u64::from(!removes || self.document.kind_at(at)?.is_some());
-            self.remove(at);
-            return if removes { Ok(()) } else { self.store(at, patch) };
-        };
-        if self.document.kind_at(at)? == Some(JsonKind::Object) {
-            if self.planted.has(Bug::PatchRewritesObject) {
-                let merged = patch.merged_into(self.document.value(at)?);
-                return self.replace(at, merged);
-            }
-            self.keep_object(at)?;
+    /// Returns the position of the item that a step names, if the place has an array with it.
+    fn position(
+        &mut self,
+        at: &Place,
+        kind: Option<JsonKind>,
+        step: &JsonStep,
+    ) -> Result<Option<usize>, Failure> {
+        if kind == Some(JsonKind::Array) {
+            Ok(self.document.items(at)?.position(&step.text))
         } else {
+            Ok(None)
+        }
+    }
+
+    /// Gives an object or array a register if it has none, so that it stays when it becomes empty.
+    pub(super) fn imply(&mut self, at: &Place, empty: Json) -> Result<(), Failure> {
+        if self.has_start(at)? { Ok(()) } else { self.put(at.path.clone(), NewRegister::Implied(empty)) }
+    }
+
+    /// True if a place has a value in its register or in the text.
+    fn has_start(&self, at: &Place) -> Result<bool, Failure> {
+        let register = self.document.register(&at.path)?;
+        Ok(register.value.is_some() || at.text.is_some() && !register.is_marked)
+    }
+
+    pub(super) fn merge(&mut self, at: &Place, patch: Json) -> Result<(), Failure> {
+        let Some(members) = patch.members() else {
+            let removes = patch.kind() == JsonKind::Null && !at.is_root();
+            self.changed += u64::from(!removes || self.document.kind_at(at)?.is_some());
+            return if removes { self.remove_member(at) } else { self.replace(at, patch) };
+        };
+        if self.document.kind_at(at)? != Some(JsonKind::Object) {
             self.changed += u64::from(members.is_empty());
             self.replace(at, Json::object([]))?;
+        } else if self.document.planted.has(Bug::PatchRewritesObject) {
+            let merged = patch.merged_into(self.document.value(at)?);
+            return self.replace(at, merged);
+        } else if !self.has_start(at)? {
+            self.store(at, Json::object([]))?;
         }
-        members.into_iter().try_for_each(|(name, value)| self.merge(&place::member(at, &name)?, value))
+        let mut texts = self.document.text_members(at)?;
+        members
+            .into_iter()
+            .try_for_each(|(name, value)| self.merge(&at.member(&name, texts.remove(&name))?, value))
     }
 
-    fn increment(&mut self, at: &Path, action: &JsonAction, amount: Decimal) -> Result<(), Failure> {
-        action.check(self.document.kind_at(at)?)?;
-        action.applied(self.document.value(at)?, &[])?;
-        let total = self.document.increments.entry(at.clone()).or_default();
+    pub(super) fn increment(&mut self, at: &Place, amount: Decimal) -> Result<(), Failure> {
+        check_kind(self.document.kind_at(at)?, JsonKind::Number)?;
+        let old = self.document.value(at)?;
+        let text = old.as_ref().map_or(&b"0"[..], |old| old.as_str().as_bytes());
+        if Decimal::vanishes(text) {
+            return Err(Refusal::WrongValue("a number that 17 decimal places can hold").into());
+        }
+        let range = Decimal::of_whole(i64::MIN.into())..=Decimal::of_whole(i64::MAX.into());
+        if !Decimal::parse(text).is_some_and(|old| range.contains(&old.plus(amount))) {
+            return Err(Refusal::CounterOverflow.into());
+        }
+        let total = self.document.changes.increments.entry(at.path.clone()).or_default();
         *total = total.plus(amount);
         Ok(())
     }
 
-    fn push(&mut self, at: &Path, action: &JsonAction, items: &Json) -> Result<(), Failure> {
-        action.check(self.document.kind_at(at)?)?;
-        place::check_nesting(at, items)?;
-        let (mut pushes, mut bytes, mut last) = (0, items.as_str().len(), None);
-        self.document.visit(at, &mut |names, row| {
-            if let PlaceRow::Register(part) = row
-                && names.iter().all(|name| place::push_id(name).is_some())
-            {
-                pushes += names.len();
-                bytes += part.as_str().len() - 1;
-                last = last.take().max(names.first().cloned());
+    /// Appends the items of an array to the array at a place, or to `[]`.
+    pub(super) fn push(&mut self, array: &Place, items: Json) -> Result<(), Failure> {
+        check_kind(self.document.kind_at(array)?, JsonKind::Array)?;
+        let last = match self.document.arrays.get(&array.path) {
+            Some(known) => known.last_push().cloned(),
+            None => self.read_last_push(&array.path)?,
+        };
+        let number = ItemId::push_number(last.as_ref().map(ItemId::as_bytes), End::Back, self.stamp.hlc);
+        let id = ItemId::pushed(number.ok_or(Refusal::NoItemId)?, self.next_tag());
+        self.add_run(array, id, items, usize::MAX)
+    }
+
+    /// Returns the highest id of an array's pushes, without looking for its items.
+    fn read_last_push(&mut self, array: &Path) -> Result<Option<ItemId>, Failure> {
+        let (mut size, mut last) = (ArraySize::default(), None);
+        self.document.visit(array, &mut |names, row| {
+            size.add(names, row.bytes());
+            if let Some(PlaceName::Push(id)) = names.first().map(PlaceName::of) {
+                last = last.take().max(ItemId::from_bytes(id));
             }
             ControlFlow::Continue(())
         })?;
-        if pushes >= PUSHES_MAX || bytes > PUSHED_BYTES_MAX {
+        self.document.sizes.entry(array.clone()).or_insert(size);
+        Ok(last)
+    }
+
+    /// Puts the items of an array before the item at a position, or after the last one.
+    pub(super) fn insert(&mut self, array: &Place, position: usize, items: Json) -> Result<(), Failure> {
+        check_kind(Some(self.document.kind_at(array)?.ok_or(Refusal::NoPlace)?), JsonKind::Array)?;
+        let tag = self.next_tag();
+        let known = self.document.items(array)?;
+        if position >= known.order().len() {
+            return self.push(array, items);
+        }
+        if let Some(id) = known.id_before(position, tag) {
+            return self.add_run(array, id, items, position);
+        }
+        // Many insertions at one place have made the ids long. The items of a base have short ones.
+        self.fold(array, VALUE_BYTES_MAX)?;
+        self.insert(array, position, items)
+    }
+
+    /// Replaces an array and all rows in it by its value. Concurrent edits of its items are lost.
+    pub(super) fn fold(&mut self, array: &Place, bytes_max: usize) -> Result<(), Failure> {
+        let value = self.document.value(array)?.expect("an array with a change has a value");
+        if value.as_str().len() > bytes_max {
             return Err(Refusal::ArrayTooLong.into());
         }
-        let number = ItemId::push_number(last.as_ref().and_then(place::push_id), End::Back, self.stamp.hlc);
-        let id = ItemId::pushed(number.ok_or(Refusal::NoItemId)?, StepTag::new(self.stamp.dot, 0, End::Back));
-        self.put(place::push(at, &id)?, items.clone())
+        self.folds += 1;
+        self.document.remove(&array.path, Reach::All);
+        self.store(array, value)
     }
 
-    /// Changes a place inside an array, by replacing the array.
-    fn change_item(&mut self, array: &Path, rest: &[String], action: &JsonAction) -> Result<(), Failure> {
-        let old = self.document.value(array)?.expect("the place has an array");
-        // The change searches each value on the way twice more.
-        let item = self.document.descend(Some(old.clone()), rest, 3)?;
-        if *action == JsonAction::Remove && item.is_none() {
+    fn next_tag(&mut self) -> StepTag {
+        self.runs += 1;
+        StepTag::new(self.stamp.dot, self.runs - 1, End::Back)
+    }
+
+    fn add_run(&mut self, array: &Place, id: ItemId, items: Json, position: usize) -> Result<(), Failure> {
+        array.check_nesting(&items)?;
+        self.put(place::push(&array.path, &id), NewRegister::Value(items.clone()))?;
+        let Some(known) = self.document.arrays.get_mut(&array.path) else { return Ok(()) };
+        let moved = known.order().len().saturating_sub(position);
+        known.insert(known.order().len() - moved, Run::push(id, self.stamp.dot, items));
+        Ok(self.document.count_search(moved / MOVED_ITEMS_PER_BYTE)?)
+    }
+
+    pub(super) fn remove_item(&mut self, array: &Place, position: usize) -> Result<(), Failure> {
+        let context = self.context.filter(|_| self.reach == Reach::Context);
+        let known = self.document.items(array)?;
+        if context.zip(known.run(position).dot).is_some_and(|(context, dot)| !context.covers(dot)) {
+            // The client has not seen this item.
             return Ok(());
         }
-        let bytes_max = old.as_str().len().max(EDITED_BYTES_MAX);
-        let new = action.applied(Some(old), rest)?.filter(|new| new.as_str().len() <= bytes_max);
+        let (item, moved) = (known.place(&array.path, position).path, known.order().len() - position);
+        let paths_of = |run: &Run| (place::push(&array.path, &run.id), run.item_paths(&array.path).collect());
+        let emptied: Option<(Path, Vec<Path>)> = known.remove(position).map(paths_of);
+        self.document.count_search(moved / MOVED_ITEMS_PER_BYTE)?;
         self.changed += 1;
-        self.replace(array, new.ok_or(Refusal::ArrayTooLong)?)
+        self.document.remove(&item, Reach::All);
+        let Some((push, marks)) = emptied else { return self.mark(item) };
+        // The push goes with its last item, so that an array that serves as a queue does not grow.
+        marks.iter().chain([&push]).for_each(|path| self.document.remove(path, Reach::All));
+        self.imply(array, Json::array([]))
     }
 
-    fn replace(&mut self, at: &Path, value: Json) -> Result<(), Failure> {
-        self.remove(at);
+    pub(super) fn remove_member(&mut self, at: &Place) -> Result<(), Failure> {
+        self.document.remove(&at.path, self.reach);
+        if at.text.is_some() { self.mark(at.path.clone()) } else { Ok(()) }
+    }
+
+    fn mark(&mut self, at: Path) -> Result<(), Failure> {
+        if self.document.planted.has(Bug::RemovalWithoutMark) {
+            Ok(())
+        } else {
+            self.put(at, NewRegister::Mark)
+        }
+    }
+
+    pub(super) fn replace(&mut self, at: &Place, value: Json) -> Result<(), Failure> {
+        self.document.remove(&at.path, self.reach);
         self.store(at, value)
     }
 
-    fn remove(&mut self, at: &Path) {
-        let is_removed = self.document.is_removed(at);
-        let Document { removed, registers, increments, .. } = &mut self.document;
-        registers.extract_if(at.clone().., |path, _| at.leads_to(path)).for_each(drop);
-        increments.extract_if(at.clone().., |path, _| at.leads_to(path)).for_each(drop);
-        if !is_removed {
-            removed.extract_if(at.clone().., |path| at.leads_to(path)).for_each(drop);
-            removed.insert(at.clone());
-        }
-    }
-
     /// Stores a value at a place that has no register.
-    fn store(&mut self, at: &Path, value: Json) -> Result<(), Failure> {
-        let Some(members) = value.members() else {
-            place::check_nesting(at, &value)?;
-            return self.put(at.clone(), value);
+    fn store(&mut self, at: &Place, value: Json) -> Result<(), Failure> {
+        // Such an object cannot have places. It stays text, and its array becomes one value.
+        let stays_text = at.is_in_array() && (!at.path.is_valid() || value.field_count() > FIELDS_MAX);
+        let Some(members) = value.members().filter(|_| !stays_text) else {
+            at.check_nesting(&value)?;
+            return self.put(at.path.clone(), NewRegister::Value(value));
         };
-        self.put(at.clone(), Json::object([]))?;
-        members.into_iter().try_for_each(|(name, value)| self.store(&place::member(at, &name)?, value))
+        self.put(at.path.clone(), NewRegister::Value(Json::object([])))?;
+        members.into_iter().try_for_each(|(name, value)| self.store(&at.member(&name, None)?, value))
     }
 
-    fn put(&mut self, at: Path, value: Json) -> Result<(), Failure> {
-        if value.as_str().len() > VALUE_BYTES_MAX {
+    fn put(&mut self, at: Path, register: NewRegister) -> Result<(), Failure> {
+        let bytes = register.as_str().len();
+        if bytes > VALUE_BYTES_MAX {
             return Err(Refusal::ValueTooLarge.into());
         }
-        self.document.room.take(0, at.footprint() + value.as_str().len())?;
-        self.document.registers.insert(at, value);
+        self.document.room.take(0, at.footprint() + bytes)?;
+        self.document.changes.registers.insert(at, register);
         Ok(())
-    }
-
-    fn effects(self, target: &Target<'_>, stored: View<'_>) -> Result<Vec<(Path, Effect)>, Failure> {
-        let DocumentEdit { document: Document { removed, registers, increments, .. }, stamp, .. } = self;
-        let (mut effects, resets) = (Vec::new(), &mut ResetLimit::default());
-        let context = target.context.filter(|_| !target.overwrites);
-        for at in &removed {
-            effects.append(&mut map::removal(stored.at(at), context, resets)?);
-        }
-        for (at, value) in registers {
-            let blob = Blob { content_type: ContentType::JSON, value: value.as_str().into() };
-            let put = register::put(&stored.at(&at).head()?, context, blob, stamp.hlc)?;
-            effects.push((at, put));
-        }
-        for (at, amount) in increments {
-            let mut slots = Slots::read(target.view.at(&at))?;
-            if removed.range(..=&at).next_back().is_some_and(|removed| removed.leads_to(&at)) {
-                // The removal has made the effect of this reset.
-                slots.reset(context);
-            }
-            let added = slots.add(stamp, amount.0, SlotUnit::Fine)?;
-            effects.extend(added.map(|effect| (at.clone(), effect)));
-        }
-        if effects.iter().any(|(_, effect)| effect.adds()) {
-            effects.extend(head_if_missing(&target.head, Head::Json).map(|head| (Path::default(), head)));
-        }
-        delta::sort(&mut effects);
-        Ok(effects)
     }
 }

@@ -225,6 +225,7 @@ impl FieldEffects<'_> {
             plain::type_for(&planned.write, planned.named, &head, &types).filter(|_| view.is_plain);
         let replaces = plain_type == Some(Type::Register) && types.iter().any(|is| *is != Type::Register);
         if replaces {
+            check_undivided(view, context)?;
             self.effects.append(&mut removal(view, context, &mut self.resets)?);
         }
         if removed || replaces {
@@ -324,6 +325,14 @@ pub(crate) fn removal(
         effects.insert(0, (view.key_ref.path.clone(), Effect::Remove { seen }));
     }
     Ok(effects)
+}
+
+/// Refuses a context that covers only a part of a slot in a field or below it. A reset would leave
+/// the whole slot, and a new number would count beside the increments that it contains.
+pub(crate) fn check_undivided(view: View<'_>, context: Option<&Context>) -> Result<(), Failure> {
+    let Some((context, _)) = partial_context(view, context) else { return Ok(()) };
+    let (divided, _) = counters(view, &mut ResetLimit::default(), |id, slot| context.divides(id, slot))?;
+    if divided.is_empty() { Ok(()) } else { Err(Refusal::SlotDivided.into()) }
 }
 
 /// True if there is a head or a member in the field or below it.

@@ -18,7 +18,7 @@ pub(super) const NO_KEY: Error =
     Error::of("ERR could not perform this operation on a key that doesn't exist");
 
 /// Number of fields beyond which an object is written in parts.
-pub(super) const PART_FIELDS: usize = OPERATIONS_MAX / 4;
+const PART_FIELDS: usize = OPERATIONS_MAX / 4;
 
 /// Number of bytes of an array whose search counts as one row.
 pub(super) const SEARCHED_BYTES_PER_ROW: usize = 512;
@@ -77,8 +77,9 @@ fn read<T>(
 /// Changes one place of a document.
 pub(crate) fn write(call: &mut Call<'_>, name: &Name, op: JsonOp, lifetime: Lifetime) -> Result<(), Error> {
     let bytes_of = |op: &JsonOp| op.value().map_or(0, |value| value.as_str().len());
-    call.budget.spend(op.size(), bytes_of(&op) + op.value().map_or(0, |value| value.path_bytes(&op.path)))?;
-    values::parts(divided(op), PART_FIELDS, |op| (op.size(), bytes_of(op)))
+    let names = Vec::from_iter(op.path.iter().map(|step| step.text.clone()));
+    call.budget.spend(op.fields(), bytes_of(&op) + op.value().map_or(0, |value| value.path_bytes(&names)))?;
+    values::parts(divided(op), PART_FIELDS, |op| (op.fields(), bytes_of(op)))
         .try_for_each(|part| call.write(name, Write::Json(part), Some(Type::Json), lifetime).map(drop))
 }
 
@@ -86,9 +87,15 @@ pub(crate) fn write(call: &mut Call<'_>, name: &Name, op: JsonOp, lifetime: Life
 fn divided(JsonOp { path, action }: JsonOp) -> Vec<JsonOp> {
     let fits = |value: &Json| value.field_count() <= PART_FIELDS && value.as_str().len() <= PART_BYTES;
     match action {
+        // Each part would read the array again.
+        _ if path.iter().any(|step| step.is_index) => vec![JsonOp { path, action }],
         JsonAction::Set(value) if !fits(&value) => {
-            let parts = [(path.clone(), Json::object([]))].into_iter().chain(value.divided(path, &fits));
-            parts.map(|(path, value)| JsonOp { path, action: JsonAction::Set(value) }).collect()
+            let parts = [(Vec::new(), Json::object([]))].into_iter().chain(value.divided(Vec::new(), &fits));
+            let below =
+                |names: Vec<String>| path.iter().cloned().chain(names.into_iter().map(Into::into)).collect();
+            parts
+                .map(|(names, value)| JsonOp { path: below(names), action: JsonAction::Set(value) })
+                .collect()
         }
         JsonAction::Merge(patch) => {
             let nested = |(names, part): (Vec<String>, Json)| {

@@ -34,6 +34,14 @@ impl JsonPath {
         }
     }
 
+    /// Returns the path of an item in the array at this one.
+    pub(super) fn item(&self, index: i64) -> JsonPath {
+        let mut item = self.clone();
+        item.steps.push(index.to_string());
+        item.indexes.push(true);
+        item
+    }
+
     /// Returns the reply for a place. The outer `None` is a missing place, and the inner one a
     /// value that is not `wanted`.
     pub(super) fn reply(&self, found: Option<Option<Reply>>, wanted: &str) -> Result<Reply, Error> {

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::value::json::{Json, JsonKind};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The options of JSON.GET that lay its text out.
 const LAYOUT: [&str; 3] = ["indent", "newline", "space"];
@@ -77,6 +77,26 @@ pub(crate) fn arrlen(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
         Some(found) => path.reply(found.map(|length| length.map(Reply::count)), "an array"),
         None if path.lists => Err(NO_KEY),
         None => Ok(Reply::Null),
+    }
+}
+
+/// Runs JSON.OBJKEYS and JSON.OBJLEN.
+pub(crate) fn objkeys(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let path = &JsonPath::optional(words)?;
+    let found = call.read_as(&keys[0], PlainType::Json, |key, budget| {
+        Ok(access::value(key, path, budget)?.map(|value| value.members()))
+    })?;
+    let reply = |members: BTreeMap<String, Json>| {
+        if is(&words[0], "json.objlen") {
+            Reply::count(members.len())
+        } else {
+            Reply::Array(members.into_keys().map(Reply::bulk).collect())
+        }
+    };
+    match found {
+        None | Some(None) if !path.lists => Ok(Reply::Null),
+        None => Err(NO_KEY),
+        Some(found) => path.reply(found.map(|members| members.map(reply)), "an object"),
     }
 }
 

@@ -1,21 +1,22 @@
 //! The commands that change documents. Unlike the operations of HTTP, they create only the last
 //! step of a path.
 
-use super::access::{self, NO_KEY, PART_FIELDS};
+use super::access::{self, NO_KEY};
 use super::path::JsonPath;
 use super::reads::length;
 use crate::call::{Call, Name, Outcome};
-use crate::commands::arguments::is;
+use crate::commands::arguments::{integer, is};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::query::plain_key::PlainType;
-use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_core::types::document::{JsonAction, JsonOp, JsonStep};
 use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::{Json, JsonKind};
 
 const NO_AMOUNT: Error = Error::of("ERR value is not a valid float or out of range");
+const OUT_OF_BOUNDS: Error = Error::of("ERR index out of bounds");
 
 /// Runs JSON.SET and JSON.MERGE.
 pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -59,7 +60,8 @@ pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
 }
 
 pub(crate) fn numincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let (path, amount) = (&JsonPath::parse(&words[2])?, Decimal::parse(&words[3]).ok_or(NO_AMOUNT)?);
+    let path = &JsonPath::parse(&words[2])?;
+    let amount = Decimal::parse(&words[3]).filter(|_| !Decimal::vanishes(&words[3])).ok_or(NO_AMOUNT)?;
     let old = call.prepare(&keys[0], PlainType::Json, |key, budget| {
         match access::kind(key, path, path.steps.len(), budget)? {
             Some(JsonKind::Number) => access::value(key, path, budget).map(Some),
@@ -67,10 +69,15 @@ pub(crate) fn numincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -
         }
     })?;
     let old = old.ok_or(NO_KEY)?;
-    if let Some(Some(_)) = old {
-        write(call, &keys[0], path, JsonAction::Increment(amount))?;
-    }
-    let sum = old.map(|old| old?.plus(amount));
+    let sum = match old {
+        Some(Some(old)) if Decimal::vanishes(old.as_str().as_bytes()) => return Err(NO_AMOUNT),
+        Some(Some(_)) => {
+            write(call, &keys[0], path, JsonAction::Increment(amount))?;
+            // Only the number as it was set tells whether the sum has a point.
+            call.read_as(&keys[0], PlainType::Json, |key, budget| access::value(key, path, budget))?
+        }
+        other => other,
+    };
     let text = sum.as_ref().map(|sum| sum.as_ref().map(Json::as_str));
     let number = |text: &str| text.parse().map_or_else(|_| Reply::Double(text.into()), Reply::Integer);
     let numbers = path.reply(text.map(|text| text.map(number)), "a number")?;
@@ -93,23 +100,47 @@ pub(crate) fn arrappend(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -
     path.reply(old.map(|old| old.map(|length| Reply::count(length + words[3..].len()))), "an array")
 }
 
+pub(crate) fn arrinsert(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let (path, index) = (&JsonPath::parse(&words[2])?, integer(&words[3])?);
+    let items = words[4..].iter().map(|word| value(call, word)).collect::<Result<Vec<_>, _>>()?;
+    let old =
+        call.prepare(&keys[0], PlainType::Json, |key, budget| length(key, path, budget))?.ok_or(NO_KEY)?;
+    if let Some(Some(length)) = old {
+        let position = usize::try_from(index).ok().or_else(|| length.checked_add_signed(index as isize));
+        let position = position.filter(|position| *position <= length).ok_or(OUT_OF_BOUNDS)?;
+        write(call, &keys[0], path, JsonAction::Insert(position, Json::array(items)))?;
+    }
+    path.reply(old.map(|old| old.map(|length| Reply::count(length + words[4..].len()))), "an array")
+}
+
+pub(crate) fn arrpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
+    let (path, index) = match words {
+        [_, _, path, index] => (JsonPath::parse(path)?, integer(index)?),
+        _ => (JsonPath::optional(words)?, -1),
+    };
+    let found = call.prepare(&keys[0], PlainType::Json, |key, budget| {
+        let length = length(key, &path, budget)?;
+        let Some(Some(count @ 1..)) = length else { return Ok((length, None)) };
+        // An index beyond the array names the item at that end.
+        let last = count as i64 - 1;
+        let item = path.item(if index < 0 { index + last + 1 } else { index }.clamp(0, last));
+        Ok((length, access::value(key, &item, budget)?.map(|value| (item, value))))
+    })?;
+    let (length, popped) = found.ok_or(NO_KEY)?;
+    if let Some((item, _)) = &popped {
+        write(call, &keys[0], item, JsonAction::Remove)?;
+    }
+    let popped = popped.map_or(Reply::Null, |(_, value)| Reply::bulk(value.as_str()));
+    path.reply(length.map(|length| length.map(|_| popped)), "an array")
+}
+
 fn value(call: &Call<'_>, word: &[u8]) -> Result<Json, Error> {
     call.terms.check_value(word.len())?;
     Json::parse(word).map_err(|error| format!("ERR {error}").into())
 }
 
 fn write(call: &mut Call<'_>, name: &Name, path: &JsonPath, action: JsonAction) -> Result<(), Error> {
-    let mut op = JsonOp { path: path.steps.clone(), action };
-    // Each part of a large object would replace the array around it again.
-    if let Some(depth) = path.indexes.iter().position(|is_index| *is_index)
-        && op.size() > PART_FIELDS
-    {
-        let inner = op.path.split_off(depth);
-        let array = JsonPath { steps: op.path.clone(), indexes: vec![false; depth], ..JsonPath::default() };
-        let old = call.read_as(name, PlainType::Json, |key, budget| access::value(key, &array, budget))?;
-        let new = op.action.applied(old.flatten(), &inner)?.ok_or(NO_KEY)?;
-        call.terms.check_value(new.as_str().len())?;
-        op.action = JsonAction::Set(new);
-    }
-    access::write(call, name, op, Lifetime::Usual)
+    let step = |(text, is_index): (&String, &bool)| JsonStep { text: text.clone(), is_index: *is_index };
+    let path = path.steps.iter().zip(&path.indexes).map(step).collect();
+    access::write(call, name, JsonOp { path, action }, Lifetime::Usual)
 }

@@ -23,7 +23,9 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 /// Fields of an operation that are the body of a POST. All others are parameters.
-const BODY_FIELDS: [&str; 15] = [
+const BODY_FIELDS: [&str; 17] = [
+    "from",
+    "to",
     "op",
     "ops",
     "by",

@@ -5,6 +5,7 @@ use meridian_api::elements::NamedValues;
 use meridian_api::error::Code;
 use meridian_api::value::{bytes_of, depth};
 use meridian_core::base::name::ContentType;
+use meridian_core::types::document::JsonStep;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -24,7 +25,7 @@ pub(super) struct JsonOperation<'a> {
     #[serde(borrow, default, deserialize_with = "given")]
     pub(super) value: Option<&'a RawValue>,
     #[serde(default, deserialize_with = "given_path")]
-    pub(super) path: Option<Vec<String>>,
+    pub(super) path: Option<Vec<JsonStep>>,
     #[serde(default, deserialize_with = "given_type", rename = "type")]
     pub(super) leaf_type: Option<String>,
     #[serde(borrow, default, deserialize_with = "given")]
@@ -47,6 +48,10 @@ pub(super) struct JsonOperation<'a> {
     pub(super) length: Option<u64>,
     #[serde(default, deserialize_with = "given")]
     pub(super) fields: Option<NamedValues>,
+    #[serde(borrow, default, deserialize_with = "given")]
+    pub(super) from: Option<&'a RawValue>,
+    #[serde(borrow, default, deserialize_with = "given")]
+    pub(super) to: Option<&'a RawValue>,
 }
 
 /// Deserializes a field that may be missing, but not `null`.
@@ -58,8 +63,20 @@ fn given_members<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String
     given(from).map_err(|error| D::Error::custom(format!(r#"`members` must be like ["a","1"]: {error}"#)))
 }
 
-fn given_path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<String>>, D::Error> {
-    given(from).map_err(|error| D::Error::custom(format!(r#"`path` must be like ["home","city"]: {error}"#)))
+fn given_path<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<JsonStep>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a step must be a string, or an integer for an item of an array")]
+    enum GivenStep {
+        Name(String),
+        Index(i64),
+    }
+    let steps = Vec::<GivenStep>::deserialize(from)
+        .map_err(|error| D::Error::custom(format!(r#"`path` must be like ["home","city"]: {error}"#)))?;
+    let step = |step| match step {
+        GivenStep::Name(name) => JsonStep::from(name),
+        GivenStep::Index(index) => JsonStep { text: index.to_string(), is_index: true },
+    };
+    Ok(Some(steps.into_iter().map(step).collect()))
 }
 
 fn given_type<'de, D: Deserializer<'de>>(from: D) -> Result<Option<String>, D::Error> {

@@ -6,7 +6,7 @@ use meridian_core::replica::write::OPERATIONS_MAX;
 use serde_json::{Value, json};
 
 /// The names of the schemas of the operations on merging keys.
-const MERGING: [&str; 21] = [
+const MERGING: [&str; 22] = [
     "Set",
     "Increment",
     "Add",
@@ -24,6 +24,7 @@ const MERGING: [&str; 21] = [
     "Trim",
     "Append",
     "ChangeDocument",
+    "UpdateDocument",
     "IncrementFraction",
     "Restore",
     "Expire",
@@ -75,6 +76,10 @@ pub(in crate::http) fn all() -> Value {
         "ChangeDocument": on_field(
             "Applies a merge patch (RFC 7396) to a `json`, or appends to the array at `path`.",
             &["merge", "push"], &["value"], json!({"value": {}}),
+        ),
+        "UpdateDocument": on_field(
+            "Writes the differences between `from`, a value of a `json` that was read, and `to`. Objects in arrays are recognized by their member `id`.",
+            &["update"], &["to"], json!({"from": {}, "to": {}, "id": {"type": "string", "default": "id"}}),
         ),
         "IncrementFraction": on_field("Adds to a number in a `json`.", &["increment"], &["path", "by"], json!({"by": {"type": "number"}})),
         "Expire": object("Sets the time to live.", &["op", "ttl"], json!({"op": words(&["expire"]), "ttl": named("Time")})),
