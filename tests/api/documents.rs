@@ -119,7 +119,7 @@ fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
     for by in ["0.2", "1e3", "-1.5E1", "-985"] {
         bench.post(DOCUMENT, &format!(r#"{{"op":"increment","path":["n"],"by":{by}}}"#), r#"{"changed":1}"#);
     }
-    let wide: Value = (0..1_001).map(|n| (n.to_string(), n)).collect();
+    let wide: Value = (0..10_001).map(|n| (n.to_string(), n)).collect();
     let deep = (0..40).fold(json!(1), |inner, _| json!({ "a": inner }));
     for (method, body, refusal) in [
         ("PATCH", "", (400, "body_invalid")),
@@ -127,6 +127,13 @@ fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
         ("PATCH", &"[".repeat(100_000), (400, "body_invalid")),
         ("PATCH", &deep.to_string(), (400, "body_invalid")),
         ("PATCH", &wide.to_string(), (413, "too_many_operations")),
+        ("PUT", &wide.to_string(), (413, "too_many_operations")),
+        ("PATCH", r#"[{"op":"remove","path":"/s"}]"#, (415, "encoding_unsupported")),
+        ("POST", r#"{"op":"update"}"#, (400, "body_invalid")),
+        ("POST", r#"{"op":"update","from":{"s":"y"},"to":{"s":"z"}}"#, (412, "condition_failed")),
+        ("POST", r#"{"op":"set","path":["x",0],"value":1}"#, (404, "field_not_found")),
+        ("POST", r#"{"op":"set","path":["l",0.5],"value":1}"#, (400, "body_invalid")),
+        ("POST", r#"{"op":"increment","path":["n"],"by":1e-20}"#, (400, "body_invalid")),
         ("PUT", "text", (400, "body_invalid")),
         ("POST", r#"{"op":"merge"}"#, (400, "body_invalid")),
         ("POST", r#"{"op":"add","path":["l"],"members":["a"]}"#, (422, "wrong_type")),
@@ -151,6 +158,72 @@ fn numbers_keep_their_digits_and_a_bad_request_changes_nothing() {
     bench.post(other, r#"{"op":"merge","value":{"a":null,"b":null}}"#, r#"{"changed":1}"#);
     let pushes = vec![json!({"op": "push", "path": ["l"], "value": 1}); 3];
     bench.post(other, &json!({ "ops": pushes }).to_string(), r#"{"changed":3}"#);
+}
+
+#[test]
+fn a_document_is_written_back_without_inventing_numbers_or_undoing_edits() {
+    let bench = Bench::new("json-back");
+    bench.put(TYPED, "application/json", r#"{"":{"":0},"card":1,"city":"a","name":"a"}"#);
+    bench.post(DOCUMENT, r#"{"op":"increment","path":["credit"],"by":100}"#, r#"{"changed":1}"#);
+    for credit in [99, 98, 97] {
+        let read = bench.get(DOCUMENT);
+        bench.post(DOCUMENT, r#"{"op":"increment","path":["credit"],"by":-1}"#, r#"{"changed":1}"#);
+        let context = read.context();
+        let seen = [("meridian-context", &*context)];
+        bench.refused_with("PUT", DOCUMENT, &seen, read.text(), (422, "context_too_old"));
+        bench.refused_with("PATCH", DOCUMENT, &seen, r#"{"credit":0}"#, (422, "context_too_old"));
+        assert_eq!(bench.get(DOCUMENT).json()["credit"], credit);
+    }
+    let from = bench.get(DOCUMENT).json();
+    bench.post(DOCUMENT, r#"{"op":"merge","value":{"card":null,"city":"b"}}"#, r#"{"changed":2}"#);
+    let mut to = from.clone();
+    to["name"] = "b".into();
+    let batch = json!({"ops": [{"bucket": "app", "key": "d", "op": "update", "from": from, "to": to}]});
+    assert_eq!(bench.with("POST", "/v1/batch", &[], batch.to_string()).json()["results"][0]["status"], 200);
+    bench.post(DOCUMENT, r#"{"op":"set","path":["",""],"value":5}"#, r#"{"changed":1}"#);
+    assert_eq!(bench.get(&format!("{DOCUMENT}?path=//")).text(), "5");
+    bench.post(DOCUMENT, r#"{"op":"remove","path":[""]}"#, r#"{"changed":1}"#);
+    bench.reads(DOCUMENT, "json", r#"{"city":"b","credit":97,"name":"b"}"#);
+}
+
+#[test]
+fn a_policy_makes_documents_and_bounded_counters_the_default() {
+    let bench = Bench::new("json-policy");
+    bench.put("/v1/kv/app/old", "application/json", r#"{"name":"Ada"}"#);
+    let refused = bench.with("PATCH", "/v1/kv/app/old", &[], "{}").field("detail");
+    assert!(["a register", "?type=json", "put=json"].iter().all(|word| refused.contains(word)), "{refused}");
+    let policy = r#"{"defaults":{"put":"json","increment":"bounded"}}"#;
+    assert_eq!(bench.with("PUT", "/v1/buckets/app", &[], policy).status, 204);
+    bench.put(DOCUMENT, "application/json", r#"{"name":"Ada"}"#);
+    bench.reads(DOCUMENT, "json", r#"{"name":"Ada"}"#);
+    for (key, by) in [("whole", "2"), ("half", "0.5")] {
+        let (target, increment) =
+            (format!("/v1/kv/app/{key}"), format!(r#"{{"op":"increment","path":["n"],"by":{by}}}"#));
+        bench.post(&target, &increment, r#"{"changed":1}"#);
+        bench.reads(&target, "json", &format!(r#"{{"n":{by}}}"#));
+    }
+    bench.refused("PUT", "/v1/kv/app/text", "Ada", (400, "body_invalid"));
+    bench.refused("POST", "/v1/kv/app/stock", r#"{"op":"increment","by":-1}"#, (409, "insufficient"));
+    bench.post("/v1/kv/app/stock", r#"{"op":"increment","by":3}"#, "3");
+    bench.reads("/v1/kv/app/stock", "bounded", "3");
+    bench.put("/v1/kv/app/old", "text/plain", "a key keeps its type");
+}
+
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_a_document_with_ten_thousand_members_is_written_read_and_written_back() {
+    let bench = Bench::new("json-wide");
+    let wide = |n: u32| (0..10_000).map(|name| (name.to_string(), n)).collect::<Value>();
+    bench.put(TYPED, "application/json", wide(1).to_string());
+    let read = bench.get(DOCUMENT);
+    assert!(read.json() == wide(1));
+    assert_eq!(
+        bench.with("PUT", DOCUMENT, &[("meridian-context", &read.context())], read.text()).status,
+        204
+    );
+    let update = json!({"op": "update", "from": wide(1), "to": wide(2)}).to_string();
+    bench.post(DOCUMENT, &update, r#"{"changed":10000}"#);
+    assert_eq!(bench.with("PATCH", DOCUMENT, &[], wide(3).to_string()).status, 200);
+    assert!(bench.get(DOCUMENT).json() == wide(3));
 }
 
 #[cfg_attr(not(debug_assertions), tokio::test)]

@@ -1271,7 +1271,7 @@ fn content_without_a_head_is_hidden_while_the_key_has_a_head_of_another_type() {
     nodes.reads("k", ["ada", "{jazz, opera}"]);
     nodes.exchange();
     nodes.reads("k", ["ada", "ada"]);
-    assert_eq!(nodes.read_as(N2, "k", Type::Set), "a register does not support this operation");
+    assert_eq!(nodes.read_as(N2, "k", Type::Set), Refusal::WrongType { is: Type::Register }.to_string());
     nodes.write_as(N1, "k", Type::Register, Write::Delete);
     nodes.exchange();
     nodes.reads("k", ["{opera}", "{opera}"]);

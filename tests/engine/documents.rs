@@ -25,7 +25,7 @@ const CASES: [[&str; 4]; 12] = [
     [r#"{"a":1}"#, "NUMINCRBY d $.a 2", "SET d $.a true", r#"{"a":true}"#],
     [r#"{"a":[1]}"#, "ARRAPPEND d $.a 2 3", "ARRAPPEND d $.a 4", r#"{"a":[1,2,3,4]}"#],
     [r#"{"a":[1]}"#, "ARRAPPEND d $.a 2", "SET d $.a [9]", r#"{"a":[9,2]}"#],
-    [r#"{"a":[1,2]}"#, "SET d $.a[0] 8", "SET d $.a[1] 9", r#"{"a":[1,9]}"#],
+    [r#"{"a":[1,2]}"#, "SET d $.a[0] 8", "SET d $.a[1] 9", r#"{"a":[8,9]}"#],
     [r#"{"a":{"x":1,"y":1}}"#, "SET d $.a.x 2", "DEL d $.a", r#"{"a":{"x":2}}"#],
     [r#"{"a":{"x":1}}"#, "SET d $.a 5", "SET d $.a.x 2", r#"{"a":5}"#],
     [r#"{"a":1,"b":1}"#, "SET d $.a 2", "DEL d", r#"{"a":2}"#],
@@ -104,8 +104,8 @@ fn nodes_agree_on_an_increment_that_outlives_its_disk_and_the_purge_of_its_numbe
 #[test]
 fn the_increments_of_one_node_have_a_limit_until_the_number_is_set_again() {
     let lab = &mut counted(1, config());
-    let increment = "JSON.NUMINCRBY d $ 9e18";
-    assert_eq!(say(lab, 0, &format!("JSON.SET d $ -9e18; {increment}; JSON.GET d")), "0");
+    let increment = "JSON.NUMINCRBY d $ 9000000000000000000";
+    assert_eq!(say(lab, 0, &format!("JSON.SET d $ -9000000000000000000; {increment}; JSON.GET d")), "0");
     assert!(say(lab, 0, increment).contains("overflow"));
     assert_eq!(say(lab, 0, "JSON.GET d"), "0");
     assert_eq!(say(lab, 0, &format!("JSON.SET d $ 0; {increment}; JSON.GET d")), "9000000000000000000");
@@ -143,7 +143,7 @@ fn a_field_counts_once_for_the_limit_of_a_read_also_with_increments() {
     let lab = &mut Lab::new(1);
     for action in [JsonAction::Set(Json::parse(b"1").unwrap()), JsonAction::Increment(Decimal::of_whole(1))] {
         let ops = Vec::from_iter(
-            (0..6_000).map(|n| JsonOp { path: vec![format!("f{n}")], action: action.clone() }),
+            (0..6_000).map(|n| JsonOp { path: vec![format!("f{n}").into()], action: action.clone() }),
         );
         ops.chunks(1_000).for_each(|ops| drop(lab.write(0, "d", Write::Json(ops.into()))));
     }

@@ -2,6 +2,7 @@
 
 #![cfg_attr(debug_assertions, allow(dead_code, reason = "only `make check` runs the `heavy_` tests"))]
 
+mod arrays;
 mod bounded;
 mod clocks;
 mod commands;

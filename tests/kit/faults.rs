@@ -26,7 +26,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 105] = [
+pub const FAULTS: [(&str, Fault); 114] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -124,6 +124,15 @@ pub const FAULTS: [(&str, Fault); 105] = [
     ("former-holder-spends", Fault::Engine(Bug::FormerHolderSpends)),
     ("member-by-disk", Fault::Engine(Bug::MemberByDisk)),
     ("patch-rewrites-object", Fault::Engine(Bug::PatchRewritesObject)),
+    ("edit-folds-array", Fault::Engine(Bug::EditFoldsArray)),
+    ("base-without-dot", Fault::Engine(Bug::BaseWithoutDot)),
+    ("removal-without-mark", Fault::Engine(Bug::RemovalWithoutMark)),
+    ("implied-object-wins", Fault::Engine(Bug::ImpliedObjectWins)),
+    ("grown-slot-stays", Fault::Engine(Bug::GrownSlotStays)),
+    ("context-not-awaited", Fault::Engine(Bug::ContextNotAwaited)),
+    ("update-without-check", Fault::Engine(Bug::UpdateWithoutCheck)),
+    ("update-adds-difference", Fault::Engine(Bug::UpdateAddsDifference)),
+    ("paired-by-position", Fault::Engine(Bug::PairedByPosition)),
     ("hint-kept-outside", Fault::Engine(Bug::HintKeptOutside)),
     ("unknown-held-by-all", Fault::Engine(Bug::UnknownHeldByAll)),
     ("born-everywhere", Fault::Engine(Bug::BornEverywhere)),
@@ -220,6 +229,15 @@ impl Fault {
                     | Bug::FormerHolderSpends
                     | Bug::MemberByDisk
                     | Bug::PatchRewritesObject
+                    | Bug::EditFoldsArray
+                    | Bug::BaseWithoutDot
+                    | Bug::RemovalWithoutMark
+                    | Bug::ImpliedObjectWins
+                    | Bug::GrownSlotStays
+                    | Bug::ContextNotAwaited
+                    | Bug::UpdateWithoutCheck
+                    | Bug::UpdateAddsDifference
+                    | Bug::PairedByPosition
             )
         )
     }

@@ -19,6 +19,14 @@ fn both_kinds_of_path_name_one_place_and_a_bad_command_changes_nothing() {
         "JSON.SET d $ { -> -ERR…; JSON.DEL d $..n -> -ERR…; JSON.DEL d $.l[*] -> -ERR…; JSON.SET d $.l[5] 1 -> -ERR…",
         "JSON.ARRAPPEND d $.l 1 x -> -ERR…; GET d -> -WRONGTYPE…; SET s 1; JSON.SET s $ 1 -> -WRONGTYPE…",
         r#"JSON.GET d n n -> "{\"n\":1.5}"; JSON.NUMINCRBY d n 1e30 -> -ERR value is not a valid float or out…"#,
+        r#"JSON.SET a $ {"l":[1,2],"o":{"b":1,"a":1.5}}; JSON.ARRINSERT a $.l 1 7 8 -> [4]; JSON.ARRINSERT a l -4 0 -> 5"#,
+        r#"JSON.ARRINSERT a l 5 9 -> 6; JSON.ARRINSERT a l 7 9 -> -ERR index…; JSON.GET a l -> "[0,1,7,8,2,9]""#,
+        r#"JSON.ARRPOP a l -> "9"; JSON.ARRPOP a $.l 2 -> ["7"]; JSON.ARRPOP a l -99 -> "0"; JSON.ARRPOP a l 99 -> "2""#,
+        r#"JSON.ARRPOP a $.o -> [nil]; JSON.ARRPOP a -> -WRONGTYPE…; JSON.ARRPOP a l; JSON.ARRPOP a l; JSON.ARRPOP a l -> nil"#,
+        r#"JSON.OBJKEYS a -> ["l", "o"]; JSON.OBJKEYS a $.o -> [["a", "b"]]; JSON.OBJLEN a o -> 2; JSON.OBJLEN a $.l -> [nil]"#,
+        "JSON.OBJLEN a x -> nil; JSON.OBJKEYS a l -> -WRONGTYPE…; JSON.OBJLEN none -> nil; JSON.ARRPOP none -> -ERR…",
+        r#"JSON.NUMINCRBY a o.a 1.5 -> "3.0"; JSON.TYPE a o.a -> "number"; JSON.NUMINCRBY a o.a 1e-20 -> -ERR…"#,
+        r#"JSON.SET a $.o.a 1e-20; JSON.NUMINCRBY a o.a 1 -> -ERR…; JSON.GET a o.a -> "1e-20"; DEL a"#,
         "RENAME d e; PERSIST e -> 1; DBSIZE -> 2; HELLO 3; JSON.NUMINCRBY e $.l[0] 2 -> [4]",
     ] {
         expect(connection, steps);

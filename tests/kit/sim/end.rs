@@ -114,6 +114,7 @@ impl Simulation {
             self.check_watchers()?;
             self.check_keyed_increments()?;
             self.check_pinned_writes()?;
+            self.check_carts()?;
             self.check_floors()?;
             self.check_redis_keys()?;
         }

@@ -75,6 +75,12 @@ pub struct Figures {
     pub stocks_excused: u64,
     /// Edits of JSON documents.
     pub document_edits: u64,
+    /// Writes to carts.
+    pub cart_edits: u64,
+    /// Carts that do not expire.
+    pub carts: u64,
+    /// Those of them that may lack edits, because one was made before the version switch.
+    pub carts_excused: u64,
     /// Answered writes with a pin.
     pub pinned_writes: u64,
     /// Those of them that were destroyed with the last disk that had them.
@@ -172,6 +178,9 @@ impl Figures {
         self.stocks += other.stocks;
         self.stocks_excused += other.stocks_excused;
         self.document_edits += other.document_edits;
+        self.cart_edits += other.cart_edits;
+        self.carts += other.carts;
+        self.carts_excused += other.carts_excused;
         self.pinned_writes += other.pinned_writes;
         self.pinned_excused += other.pinned_excused;
         self.pinned_repeats += other.pinned_repeats;
@@ -253,7 +262,8 @@ impl fmt::Display for Figures {
             self.queue_answers, self.queue_answers_in_region, self.queue_homes
         )?;
         write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
-        write!(f, "{} edits of documents; ", self.document_edits)?;
+        write!(f, "{} edits of documents, ", self.document_edits)?;
+        write!(f, "{} of {} carts ({} excused); ", self.cart_edits, self.carts, self.carts_excused)?;
         write!(f, "pins: {} writes ({} excused), ", self.pinned_writes, self.pinned_excused)?;
         write!(f, "{} repeats, {} changed; ", self.pinned_repeats, self.pins_changed)?;
         write!(f, "placement: {} batches inside, {} outside, ", self.placed_batches, self.outside_batches)?;

@@ -19,6 +19,8 @@
 //! - `residency`: keys in a placement, which no node outside may store;
 //! - `health`: the health that nodes report;
 //! - `retries`: increments that are sent to several nodes under one idempotency key;
+//! - `carts`: documents whose arrays are edited at several nodes;
+//! - `receipts`: the deltas behind the answers to writes with a key;
 //! - `pins`: pushes, appends and sales that are sent to several nodes with one pin;
 //! - `inject`: the faults; `full_disk`: full disks; `damage`: damaged rows, and writes that may be
 //!   lost;
@@ -47,6 +49,7 @@ mod network;
 mod outsiders;
 mod pages;
 mod pins;
+mod carts;
 mod members;
 mod machine;
 mod promises;
@@ -211,6 +214,7 @@ struct RngStreams {
     expiring: ChaCha8Rng,
     redis: ChaCha8Rng,
     pins: ChaCha8Rng,
+    carts: ChaCha8Rng,
     rest: ChaCha8Rng,
 }
 
@@ -270,6 +274,7 @@ struct Simulation {
     sessions: BTreeMap<ShardId, Session>,
     retries: KeyedIncrements,
     pins: pins::PinnedWrites,
+    carts: carts::Carts,
     figures: Figures,
     hasher: DefaultHasher,
 }
@@ -298,6 +303,7 @@ impl Simulation {
                 expiring: rng(6),
                 redis: rng(8),
                 pins: rng(9),
+                carts: rng(10),
                 rest,
             },
             now_us: 0,
@@ -331,6 +337,7 @@ impl Simulation {
             sessions: BTreeMap::new(),
             retries: KeyedIncrements::default(),
             pins: pins::PinnedWrites::default(),
+            carts: carts::Carts::default(),
             figures: Figures { runs: 1, ..Figures::default() },
             hasher: DefaultHasher::new(),
             plan,

@@ -140,7 +140,7 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::Purging => "overloaded",
         Refusal::ContextRequired => "context_required",
         Refusal::KeyMissing => "key_not_found",
-        Refusal::TooManySiblings => "context_too_old",
+        Refusal::TooManySiblings | Refusal::SlotDivided => "context_too_old",
         Refusal::PageRequired { .. } => "page_required",
         Refusal::ContextAhead => "not_ready",
         Refusal::OriginsFull => "origins_full",

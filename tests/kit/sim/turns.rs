@@ -91,6 +91,7 @@ impl Simulation {
         self.use_redis(at, has_tick)?;
         self.use_queue_database(at, has_tick)?;
         self.use_shop(at, has_tick)?;
+        let cart = if has_tick { self.visit_cart(at)? } else { None };
         let visit = self.visit(at, has_tick)?;
         self.follow_startup(at);
         if has_tick {
@@ -107,6 +108,9 @@ impl Simulation {
         self.check(at, &turn)?;
         self.check_batch(at, &turn.batch)?;
         self.observe_turn(at, &turn)?;
+        if let Some(cart) = cart {
+            self.judge_cart_visit(cart, &turn.outputs)?;
+        }
         if let Some(visit) = visit {
             self.judge_visit(visit, &turn.outputs)?;
         }

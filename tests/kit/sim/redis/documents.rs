@@ -183,7 +183,7 @@ fn write_of(place: usize, choice: u32, id: usize) -> Write {
         _ => patch(&value.to_string()),
     };
     Write::Json(vec![JsonOp {
-        path: ["in", name][..depth].iter().map(ToString::to_string).collect(),
+        path: ["in", name][..depth].iter().map(|step| (*step).into()).collect(),
         action,
     }])
 }
