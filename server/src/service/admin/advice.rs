@@ -183,9 +183,10 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
             let advice = format!("{name} does not answer{since}: start it again or check the network");
             // A removal needs a coordinator.
             if survey.map.store.is_some() && survey.coordinator().is_none() {
-                return advice;
+                return advice + blocked_sales(survey, node);
             }
-            format!("{advice}, or run `meridian cluster remove {name}` if it is gone for good")
+            let sales = blocked_sales(survey, node);
+            format!("{advice}, or run `meridian cluster remove {name}` if it is gone for good{sales}")
         }
         NodeProblem::OtherCluster => format!(
             "{name} belongs to another cluster, and members were removed from both: run `{}` on a node of the \
@@ -230,6 +231,17 @@ fn of_node(survey: &Survey, node: NodeId, problem: NodeProblem) -> String {
         NodeProblem::CertificateExpired => {
             format!("a certificate of {name} has expired, so new connections fail: renew it")
         }
+    }
+}
+
+/// Returns a sentence about the rights of an absent node, if it may have some. Only a scan of all
+/// keys could tell whether the cluster has a bounded counter.
+fn blocked_sales(survey: &Survey, node: NodeId) -> &'static str {
+    let has_shards = survey.member(node).is_some_and(|member| member.shards > 0);
+    if has_shards || survey.map.placements_on(node).next().is_some() {
+        ". Until then, its share of any bounded counter cannot be sold"
+    } else {
+        ""
     }
 }
 
