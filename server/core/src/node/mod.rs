@@ -76,6 +76,7 @@ use replication::polls::Polls;
 use replication::pulls::Pulls;
 use replication::relay::{EarlyPolls, FreshDeltas};
 use rights::demands::Demands;
+use rights::order::{OpenOrder, OrderEnd};
 use rights::settling::Settling;
 pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shards};
@@ -115,6 +116,7 @@ pub struct Node {
     homes: QueueHomes,
     settling: Settling,
     demands: Demands,
+    order: OpenOrder,
     workers: BusyWorkers,
     /// The writes that a transaction has not kept yet.
     unit: Option<OpenUnit>,
@@ -169,6 +171,7 @@ impl Node {
             homes: QueueHomes::new(config.shards, origin),
             settling: Settling::open(disk, planted)?,
             demands: Demands::default(),
+            order: OpenOrder::default(),
             unit: None,
             workers: BusyWorkers::default(),
             pin: Pin {
@@ -228,10 +231,12 @@ impl Node {
         match input {
             Input::Request { id, request } => {
                 let reply = self.request(step, &request)?;
+                self.end_order(step, OrderEnd::of(&reply))?;
                 self.turn.outputs.push(Output::Reply { id, reply });
             }
             Input::Batch { id, batch } => {
                 let reply = self.batch(step, &batch)?;
+                self.end_order(step, OrderEnd::of(&reply))?;
                 self.turn.outputs.push(Output::Reply { id, reply });
             }
             Input::Strong { id, call } => self.call_strong(step, id, call),

@@ -3,6 +3,8 @@
 //! Only a node subtracts from its own rights, and never below zero. So no order of deltas takes the
 //! sum below zero. The *heir* also owns the rights of the nodes that are no holders any more.
 
+mod shortfall;
+
 use super::counter::Slots;
 use super::{Refusal, Stamp, View};
 use crate::base::id::NodeId;
@@ -15,6 +17,8 @@ use crate::store::storage::StorageError;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+
+pub use shortfall::Shortfall;
 
 /// Number of slots in a node's rights beyond which it folds them into one.
 const SLOTS_MAX: usize = 16;

@@ -225,6 +225,10 @@ impl Transaction<'_> {
         let Some(before) = self.before.take() else { return };
         self.has_added |= self.node.unit.take().is_some_and(|unit| unit.adds) && keeps;
         before.end(self.node, keeps);
+        // Requests for rights must tell what is left after the undo.
+        if let Err(error) = self.node.end_order(self.step, self.node.order.end_of_transaction(keeps)) {
+            self.failure = Some(error);
+        }
     }
 
     fn refuse(&mut self, shard: ShardId, failure: Failure) -> Refusal {

@@ -1,12 +1,15 @@
 //! Moving the rights to [bounded counters](crate::types::bounded) between holders.
 //!
-//! A holder [asks](demands) when it runs low, and when a write lacks rights. A gift is one delta
-//! that subtracts and adds. So a lost, late or repeated request changes no sum.
+//! A holder [asks](demands) when it runs low, and when an [order] lacks rights. A gift is one
+//! delta that subtracts and adds. So a lost, late or repeated request changes no sum.
 
 pub(super) mod settling;
+pub(super) mod order;
 pub(super) mod demands;
 
-use super::{Node, Output, Step};
+use super::replication::freshness::POLL_MS;
+use super::replication::polls::Polls;
+use super::{Node, Now, Output, Step};
 use crate::base::expiry::Generation;
 use crate::base::id::NodeId;
 use crate::causal::delta::{Change, Delta};
@@ -15,44 +18,90 @@ use crate::message::Message;
 use crate::message::rights_request::RightsRequest;
 use crate::store::rows::KeyRef;
 use crate::store::storage::StorageError;
-use crate::types::bounded::Rights;
+use crate::types::bounded::{Owners, Rights};
 use crate::types::shown::ShownKey;
 use crate::types::{Failure, Stamp};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use demands::Stock;
+use order::OrderEnd;
+
+impl Owners {
+    /// Leaves out the connected holders that owe the answers to two polls. The connection to a dead
+    /// node lasts longer, and rights that it gets meanwhile cannot be sold.
+    pub(crate) fn answering(mut self, polls: &Polls, now: Now) -> Owners {
+        self.connected.retain(|peer| {
+            let round_trip_ms = polls.peers.get(peer).map_or(0, |peer| peer.freshness.round_trip_ms);
+            polls.waited_ms(now, *peer) <= 2 * (POLL_MS + round_trip_ms)
+        });
+        self
+    }
+}
 
 impl Node {
-    /// Asks for rights if that is due: after a write that has `wanted` more than this node has, or
-    /// after one that has succeeded.
+    /// Adds a counter to the open order: after a write that has `wanted` more rights than this node
+    /// has, or after one that has succeeded.
     pub(crate) fn ask_for_rights(
         &mut self,
-        step: Step<'_>,
+        _: Step<'_>,
         key: KeyRef<'_>,
         wanted: Option<u64>,
     ) -> Result<(), StorageError> {
-        let now = (self.cluster_time(step.now), step.now.mono_ms);
-        if wanted.is_none() && (self.membership.connected().next().is_none() || !self.demands.end(key, now.1))
-        {
+        let item = order::OrderItem { shard: key.shard, wanted: wanted.unwrap_or(0), is_lacking: wanted.is_some() };
+        self.order.0.insert((key.bucket.clone(), key.key.clone()), item);
+        Ok(())
+    }
+
+    /// Ends an attempt of an order, and asks for rights if that is due.
+    pub(crate) fn end_order(&mut self, step: Step<'_>, end: OrderEnd) -> Result<(), StorageError> {
+        if self.order.0.is_empty() {
             return Ok(());
         }
-        let Some((stock, _)) = self.stock(step, key)? else { return Ok(()) };
-        if wanted.is_some() && self.settling.is_in_round(key.shard) {
-            self.polls.poll_soon(false);
-        }
-        let requests = match wanted.filter(|_| stock.owners.spends) {
-            Some(wanted) => self.demands.lack(&stock, wanted, now, &self.membership),
-            None => self.demands.ask_ahead(&stock, now.1).into_iter().collect(),
-        };
-        for request in requests {
-            let is_direct = self.membership.is_connected(request.donor);
-            if !is_direct {
-                // The gift comes back through a third holder too, which does not pass it on.
-                self.waits.poll_shard(key.shard, &mut self.polls, now.1);
+        let (order, now_ms) = (core::mem::take(&mut self.order), step.now.mono_ms);
+        let has_peers = self.membership.connected().next().is_some();
+        let mut stocks = Vec::new();
+        for ((bucket, key), item) in &order.0 {
+            let key = KeyRef::key(item.shard, bucket, key);
+            let may_ask = match end {
+                OrderEnd::Applied => has_peers && self.demands.end(key, now_ms),
+                OrderEnd::Lacking => item.wanted > 0 || item.is_lacking,
+                OrderEnd::Failed => false,
+            };
+            if !may_ask || self.shards[item.shard].replica.is_out_of_service() {
+                continue;
             }
-            for to in stock.owners.connected.iter().copied().filter(|to| !is_direct || *to == request.donor) {
-                self.turn
-                    .outputs
-                    .push(Output::Send { to, message: Message::Rights(Box::new(request.clone())) });
+            match self.stock(step, key) {
+                Ok(found) => stocks.extend(found.map(|(stock, _)| (stock, *item))),
+                Err(error) => self.on_shard(item.shard, |_| Err(error))?,
+            }
+            if item.is_lacking && self.settling.is_in_round(item.shard) {
+                self.polls.poll_soon(false);
+            }
+        }
+        let requests = match end {
+            OrderEnd::Applied => {
+                stocks.iter().filter_map(|(it, _)| Some((it, self.demands.ask_ahead(it, now_ms)?))).collect()
+            }
+            OrderEnd::Lacking => {
+                let since = self.demands.since(&order).unwrap_or(self.cluster_time(step.now));
+                self.demands.claim_all(&stocks, (since, now_ms), &self.membership)
+            }
+            OrderEnd::Failed => {
+                self.demands.give_up(&order);
+                Vec::new()
+            }
+        };
+        for (stock, request) in requests {
+            let receivers = if self.membership.is_connected(request.donor) {
+                core::slice::from_ref(&request.donor)
+            } else {
+                // The gift comes back through a third holder too, which does not pass it on.
+                self.waits.poll_shard(stock.key.shard, &mut self.polls, now_ms);
+                &stock.owners.connected
+            };
+            for to in receivers.iter().copied() {
+                let message = Message::Rights(Box::new(request.clone()));
+                self.turn.outputs.push(Output::Send { to, message });
             }
         }
         Ok(())
@@ -107,6 +156,7 @@ impl Node {
             let (shown, head) = ShownKey::open(view)?;
             let rights = Rights::read(shown.view())?;
             let owners = self.settling.owners(&self.membership, view.now, key, &rights);
+            let owners = owners.answering(&self.polls, step.now);
             Ok((
                 Stock { key, rights, owners },
                 head.live_generations(view.now).max().unwrap_or(Generation::FIRST),
