@@ -76,13 +76,14 @@ impl<'a> BatchWrites<'a> {
         }
         let mut has_such_type = !repeated.is_empty();
         replies.extend(join_all(repeated).await);
-        for (position, reply) in replies {
-            match reply {
+        for (position, mut reply) in replies {
+            match &mut reply {
                 Ok(Reply::Written { written: Written::Bounded(_) | Written::Json(_), .. }) => {
                     has_such_type = true;
                 }
                 // A batch waits in vain only once.
-                Ok(Reply::Refused(Refusal::RightsLacking { .. } | Refusal::ContextUnmet)) => {
+                Ok(Reply::Refused(refusal @ (Refusal::RightsLacking { .. } | Refusal::ContextUnmet))) => {
+                    rights::name_holders(&service.peers, refusal);
                     self.consistency.timeout = Duration::ZERO;
                 }
                 _ => {}

@@ -5,6 +5,7 @@ use super::error::ServiceError;
 use super::levels;
 use super::request::Consistency;
 use super::state::Service;
+use crate::peers::Peers;
 use meridian_core::base::id::ShardId;
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::types::counter::CounterOp;
@@ -60,7 +61,19 @@ pub(super) async fn repeat<F: Future<Output = Result<Reply, ServiceError>>>(
         }
     }
     service.metrics.rights_unreachable.increment(lacks_rights(&reply).into());
+    if let Reply::Refused(refusal) | Reply::BatchRefused { refusal, .. } = &mut reply {
+        name_holders(&service.peers, refusal);
+    }
     Ok(reply)
+}
+
+/// Gives a refusal for lacking rights the names of the nodes that have them.
+pub(super) fn name_holders(peers: &Peers, refusal: &mut Refusal) {
+    if let Refusal::RightsLacking(shortfall) = refusal {
+        let views = peers.view();
+        let view_of = |node| views.iter().find(|view| view.member.node() == node);
+        shortfall.set_names(|node| view_of(node).map(|view| view.member.name.clone()));
+    }
 }
 
 fn refusal(reply: &Reply) -> Option<&Refusal> {

@@ -14,9 +14,11 @@ use crate::causal::cell::{Slot, SlotId, SlotSeen, SlotUnit};
 use crate::causal::delta::{self, Effect};
 use crate::store::rows::{self, FieldRow};
 use crate::store::storage::StorageError;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+use shortfall::RightsShare;
 
 pub use shortfall::Shortfall;
 
@@ -29,7 +31,7 @@ pub struct Owners {
     pub(crate) own: NodeId,
     /// The holders that answer for the shard. The first one is the heir.
     pub(crate) holders: BTreeSet<NodeId>,
-    /// The other holders that are connected.
+    /// The other holders that are connected, and answer.
     pub(crate) connected: Vec<NodeId>,
     /// True if the replica has every subtraction from this node's rights.
     pub(crate) spends: bool,
@@ -125,7 +127,7 @@ impl Rights {
         } else if value < 0 {
             return Err(Refusal::Insufficient { value: clamped(self.value()) });
         } else if self.spendable(owners) < -amount && !owners.planted.has(Bug::SaleChecksValue) {
-            return Err(Refusal::RightsLacking { wanted: clamped(-amount) });
+            return Err(self.lack(owners, -amount));
         } else {
             self.withdrawal(owners, -amount)
         };
@@ -155,7 +157,25 @@ impl Rights {
         if elsewhere == 0 && own <= self.spendable(owners) || owners.planted.has(Bug::DeleteWithoutRights) {
             return Ok(());
         }
-        Err(Refusal::RightsLacking { wanted: clamped(own.saturating_add(elsewhere)) })
+        Err(self.lack(owners, own.saturating_add(elsewhere)))
+    }
+
+    /// Returns the refusal of a write for which this node needs more rights than it can spend.
+    fn lack(&self, owners: &Owners, wanted: i128) -> Refusal {
+        let share = |node: NodeId| RightsShare {
+            node,
+            name: None,
+            rights: clamped(self.of_holder(owners, node)),
+            is_reached: node == owners.own || owners.connected.contains(&node),
+        };
+        let others = owners.holders.iter().copied().filter(|holder| *holder != owners.own);
+        Refusal::RightsLacking(Box::new(Shortfall {
+            wanted: clamped(wanted),
+            own: share(owners.own),
+            others: others.map(share).filter(|share| share.rights > 0).collect(),
+            spends: owners.spends,
+            inherited: clamped(self.sum(|node| !owners.holders.contains(&node) && !owners.may_spend(node))),
+        }))
     }
 
     /// Returns the changes that subtract from this node's rights. The heir takes over all of its

@@ -2,7 +2,9 @@
 
 use crate::causal::cell::Type;
 use crate::store::storage::StorageError;
+use crate::types::bounded::Shortfall;
 use crate::value::json::JsonError;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 /// The reason why a request was refused. Nothing was applied.
@@ -135,13 +137,8 @@ pub enum Refusal {
         value: u64,
     },
     /// This node lacks rights to a bounded counter, and has asked for them.
-    #[error(
-        "this node lacks the rights to that much of the bounded counter, and other nodes have not answered yet: try again, or use another node. After its start, a node sells nothing until it has reached a majority of the voters"
-    )]
-    RightsLacking {
-        /// The rights that it needs in all.
-        wanted: u64,
-    },
+    #[error("{0}")]
+    RightsLacking(Box<Shortfall>),
     /// A write gives a bounded counter a time to live, or deletes a part of it.
     #[error("a bounded counter takes no {0}")]
     BoundedTakesNo(&'static str),

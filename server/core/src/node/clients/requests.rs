@@ -6,11 +6,10 @@ use crate::base::expiry::{ClusterTime, Generation, Lifetime, Ttl};
 use crate::base::id::{Dot, ShardId};
 use crate::base::idempotency::KeyedRequest;
 use crate::base::name::Bucket;
-use crate::base::path::PathKind;
 use crate::base::planted::Bug;
 use crate::causal::cell::Type;
 use crate::causal::context::{Context, Seen};
-use crate::causal::delta::{Change, Delta, SlotEnd};
+use crate::causal::delta::{Delta, SlotEnd};
 use crate::causal::version_vector::VersionVector;
 use crate::node::shard::Job;
 use crate::node::{Node, Output, Step};
@@ -33,6 +32,7 @@ use crate::types::{Failure, Refusal, View};
 use crate::value::score::NAMED_BYTES_MAX;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::cell::Cell;
 
 /// A delta that clients' writes have made, after it was applied.
 pub(crate) struct AppliedWrite {
@@ -214,11 +214,6 @@ impl Node {
         if state.needs(Job::Purge) || state.needs(Job::RecoverDeltas) {
             self.update_jobs(shard);
         }
-        for Change { bucket, key, effects, .. } in &delta.changes {
-            if effects.last().is_some_and(|(path, _)| path.kind() == PathKind::Rights) {
-                self.ask_for_rights(step, KeyRef::key(shard, bucket, key), None)?;
-            }
-        }
         self.fresh.push(shard, delta);
         Ok(applied)
     }
@@ -286,10 +281,15 @@ impl Node {
             }
             Ok(default)
         };
-        let owners = |rights: &Rights| self.settling.owners(&self.membership, now, key, rights);
+        // Only a write to a bounded counter asks for the owners.
+        let stock = Cell::new(None);
+        let owners = |rights: &Rights| {
+            stock.set(Some(rights.value()));
+            self.settling.owners(&self.membership, now, key, rights).answering(&self.polls, step.now)
+        };
         let made = write::prepare(replica, view, author, &default_type, default_ttl, &owners, request);
-        if let Err(Failure::Refused(Refusal::RightsLacking { wanted })) = made {
-            self.ask_for_rights(step, key, Some(wanted))?;
+        if let Some(value) = stock.get() {
+            self.order.add(key, &request.write, value, &made);
         }
         if let Ok(Some(PreparedWrite { folds: count @ 1.., .. })) = made {
             self.turn.outputs.push(Output::ArraysFolded { count });

@@ -39,19 +39,6 @@ impl Owners {
 }
 
 impl Node {
-    /// Adds a counter to the open order: after a write that has `wanted` more rights than this node
-    /// has, or after one that has succeeded.
-    pub(crate) fn ask_for_rights(
-        &mut self,
-        _: Step<'_>,
-        key: KeyRef<'_>,
-        wanted: Option<u64>,
-    ) -> Result<(), StorageError> {
-        let item = order::OrderItem { shard: key.shard, wanted: wanted.unwrap_or(0), is_lacking: wanted.is_some() };
-        self.order.0.insert((key.bucket.clone(), key.key.clone()), item);
-        Ok(())
-    }
-
     /// Ends an attempt of an order, and asks for rights if that is due.
     pub(crate) fn end_order(&mut self, step: Step<'_>, end: OrderEnd) -> Result<(), StorageError> {
         if self.order.0.is_empty() {

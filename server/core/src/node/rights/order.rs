@@ -44,7 +44,7 @@ impl OpenOrder {
         let (taken, is_lacking) = match (made, write) {
             // The write is prepared again.
             (Ok(None), _) => return,
-            (Err(Failure::Refused(Refusal::RightsLacking { wanted })), _) => ((*wanted).into(), true),
+            (Err(Failure::Refused(Refusal::RightsLacking(lack))), _) => (lack.wanted.into(), true),
             (_, Write::Counter(ops)) => (-ops.iter().map(|op| op.amount()).sum::<i128>(), false),
             // Any other write deletes the counter.
             _ => (value, false),
