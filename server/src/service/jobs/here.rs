@@ -14,6 +14,7 @@ use crate::service::local::{self, ANSWER_TIME_MAX};
 use crate::service::queues::OwnTenure;
 use crate::service::reply::JobReply;
 use crate::service::request::JobCall;
+use crate::service::rights;
 use crate::service::state::Service;
 use meridian_api::error::Code;
 use meridian_core::base::expiry::ClusterTime;
@@ -143,7 +144,10 @@ impl Service {
                 Next::Refused(refusal @ Refusal::Moved) => {
                     break Some(ServiceError::new(Code::Quarantined, refusal.to_string()));
                 }
-                Next::Refused(refusal) => break Some(refusal.into()),
+                Next::Refused(mut refusal) => {
+                    rights::name_holders(&self.peers, &mut refusal);
+                    break Some(refusal.into());
+                }
             }
             lacking = count_step(&self.replies, &mut run, memory);
             if lacking.is_some() {

@@ -145,6 +145,7 @@ impl Node {
         let mut bytes = 0;
         let mut prepared = Vec::with_capacity(requests.len());
         let mut deltas = Vec::new();
+        let mut lacks = Vec::new();
         for (position, request) in requests.iter().enumerate() {
             let failed = |failure| (position, failure);
             let key = KeyRef::key(*shard, &request.bucket, &request.key);
@@ -160,7 +161,14 @@ impl Node {
                     self.clock = clock;
                     // Only a large map that has expired still needs deltas of its own.
                     let is_plain = self.is_plain(step, key.bucket).map_err(failed)?;
-                    let made = self.prepare(step, key, write, is_plain).map_err(failed)?;
+                    let made = match self.prepare(step, key, write, is_plain) {
+                        // The batch goes on, so that the node asks for all its counters at once.
+                        Err(Failure::Refused(Refusal::RightsLacking(lack))) => {
+                            lacks.push((position, lack));
+                            continue;
+                        }
+                        made => made.map_err(failed)?,
+                    };
                     let mut made = made.ok_or((position, Refusal::Purging.into()))?;
                     let delta = made.delta.take();
                     bytes += delta.as_ref().map_or(0, Delta::size);
@@ -171,6 +179,10 @@ impl Node {
             if bytes > BATCH_BYTES_MAX {
                 return Err((position, Refusal::BatchTooLarge.into()));
             }
+        }
+        // The client is told of a counter for which a repetition does not help, if there is one.
+        if let Some((position, lack)) = lacks.into_iter().min_by_key(|(_, lack)| !lack.needs_absent()) {
+            return Err((position, Refusal::RightsLacking(lack).into()));
         }
         let mut applied = None;
         for delta in joined(deltas, self.config.planted) {
