@@ -47,6 +47,7 @@ mod resources;
 mod shipped;
 mod slow_link;
 mod slow_reads;
+mod stock;
 mod strong;
 mod timeouts;
 mod tls;
