@@ -403,6 +403,10 @@ impl Simulation {
                     self.check_lowered_floor(at)?;
                 }
                 Output::Repaired { .. } => self.figures.repairs += 1,
+                // No array of the workload reaches a limit.
+                Output::ArraysFolded { .. }
+                    if !self.machines[at].node.versions().own().has_format(11)
+                        || self.options.bug.is_some() => {}
                 Output::Rebuilt { lost: 0, .. } => {}
                 Output::Rebuilt { shard, .. } if self.machines[at].damage.unread.contains(shard) => {}
                 _ if self.options.only_history => {}

@@ -50,8 +50,8 @@ pub(super) struct CartVisit {
     number: usize,
     /// The deltas that the node had at the read.
     vector: VersionVector,
-    /// The write, with its delta, unless it was a repeat or has made none.
-    write: Option<(CartIntent, WriteRequest, Dot)>,
+    /// The write, its delta, and true after the version switch. A repeat is left out.
+    write: Option<(CartIntent, WriteRequest, Dot, bool)>,
 }
 
 fn request(number: usize, operation: Operation) -> Request {
@@ -101,7 +101,10 @@ impl Simulation {
         let request = request(number, Operation::Write(write.clone()));
         self.machines[at].step(self.now_us, Input::Request { id: CART, request })?;
         let made = self.made(at, shard, author);
-        let write = intent.filter(|_| made > before).map(|intent| (intent, write, Dot::new(author, made)));
+        let is_switched = self.machines[at].node.versions().own().has_format(11);
+        let write = intent
+            .filter(|_| made > before)
+            .map(|intent| (intent, write, Dot::new(author, made), is_switched));
         Ok(Some(CartVisit { at, number, vector, write }))
     }
 
@@ -138,13 +141,13 @@ impl Simulation {
             _ => None,
         });
         let shown = self.judge_cart(at, number, reply.ok_or("a read has no reply")?, &vector)?;
-        let Some((intent, write, dot)) = write else { return Ok(()) };
+        let Some((intent, write, dot, is_switched)) = write else { return Ok(()) };
+        let shown = shown.ok_or("a node has taken a write of a cart that it cannot read")?;
         let cart = &mut self.carts.0[number];
-        let is_switched = self.machines[at].node.versions().own().has_format(11);
         // Until the switch, an edit stores its whole array.
-        cart.ledger.may_lack |= shown.is_none()
-            || !is_switched && outputs.iter().any(|it| matches!(it, Output::ArraysFolded { .. }));
-        for change in intent.changes_of(&shown.unwrap_or_default()) {
+        cart.ledger.may_lack |=
+            !is_switched && outputs.iter().any(|it| matches!(it, Output::ArraysFolded { .. }));
+        for change in intent.changes_of(&shown) {
             cart.ledger.edits.push(CartEdit { dot, past: vector.clone(), change });
         }
         cart.pinned.extend(write.keyed.map(|_| write));
