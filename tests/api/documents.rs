@@ -170,7 +170,7 @@ fn a_document_is_written_back_without_inventing_numbers_or_undoing_edits() {
         bench.post(DOCUMENT, r#"{"op":"increment","path":["credit"],"by":-1}"#, r#"{"changed":1}"#);
         let context = read.context();
         let seen = [("meridian-context", &*context)];
-        bench.refused_with("PUT", DOCUMENT, &seen, read.text(), (422, "context_too_old"));
+        bench.refused_with("PUT", DOCUMENT, &seen, &read.text(), (422, "context_too_old"));
         bench.refused_with("PATCH", DOCUMENT, &seen, r#"{"credit":0}"#, (422, "context_too_old"));
         assert_eq!(bench.get(DOCUMENT).json()["credit"], credit);
     }

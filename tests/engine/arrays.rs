@@ -111,6 +111,18 @@ fn concurrent_edits_of_an_array_merge_by_item() {
 }
 
 #[test]
+fn an_edit_of_an_item_brings_nothing_of_a_deleted_document_back() {
+    let lab = &mut with(2, r#"{"a":[T]}"#);
+    lab.write(0, "d", Write::Delete);
+    edit(lab, 1, "add a/0/q 1; set a/0/n 2");
+    lab.exchange();
+    lab.reads("d", ["{}"; 2]);
+    edit(lab, 0, r#"update . {} {"a":[1]}"#);
+    lab.exchange();
+    lab.reads("d", [r#"{"a":[1]}"#; 2]);
+}
+
+#[test]
 fn an_index_creates_nothing() {
     let lab = &mut with(1, r#"{"a":[1],"o":{}}"#);
     for line in

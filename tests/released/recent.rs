@@ -28,8 +28,31 @@ fn a_cluster_of_77aaad12_answers_as_before() -> Result<()> {
     cluster.nodes.iter().for_each(wait_for_queues);
     check_answers("77aaad12", &cluster)?;
     use_group(&cluster.nodes[2]);
+    edit_stored_items(&cluster)?;
     let leaders = cluster.nodes[1].get("/v1/cluster/leaders")?.json();
     assert_eq!(leaders["order"], json!(["n1", "region=local"]), "{leaders}");
+    Ok(())
+}
+
+/// Checks that the items of an array that 0.2.0 has stored can be edited in place.
+fn edit_stored_items(cluster: &Cluster) -> Result<()> {
+    for node in &cluster.nodes {
+        wait_until(|| node.metric("meridian_data_format").is_ok_and(|format| format == 11), || node.log());
+    }
+    let (target, ops) = (
+        "/v1/kv/all/json",
+        [
+            json!({"op": "set", "path": ["tags", 0], "value": "c"}),
+            json!({
+                "op": "update", "path": ["tags"], "from": ["c"], "to": ["a", "c"],
+            }),
+        ],
+    );
+    for (at, op) in ops.iter().enumerate() {
+        cluster.request(at, "POST", &format!("{target}?consistency=all&timeout=20s"), &op.to_string())?;
+    }
+    assert_eq!(cluster.nodes[2].get(target)?.json(), json!({"late": true, "tags": ["a", "c"]}));
+    assert_eq!(cluster.nodes[0].metric("meridian_array_folds_total")?, 0);
     Ok(())
 }
 

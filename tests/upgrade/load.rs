@@ -138,6 +138,10 @@ async fn write_round(client: &Client, number: usize, round: u64) -> Result<()> {
     bucket.max(key("max")).observe(round as i64).await?;
     bucket.min(key("min")).observe(round as i64).await?;
     bucket.map(key("map")).change().set("last", &round).increment("count", 1).add("all", [&text]).await?;
+    // The first of these implies two objects, and the second edits an item.
+    let document = bucket.json(key("document"));
+    document.set(["in", "items"], &[0, 0]).await?;
+    document.set(["in", "items", "1"], &round).await?;
     bucket.set(key("cart")).ttl(LONG).add([&text]).await?;
     ensure!(bucket.set(key("cart")).expire(LONG).await?, "the cart exists");
     bucket.counter(key("deleted")).increment(1).await?;
@@ -187,7 +191,7 @@ fn check_http(node: &NodeProcess, rounds: &[u64]) {
 }
 
 /// Returns the values of the keys that some rounds have written.
-fn expected(first: u64, last: u64) -> [(&'static str, Json); 9] {
+fn expected(first: u64, last: u64) -> [(&'static str, Json); 10] {
     let all: Vec<String> = (first..=last).map(|round| format!("r{round:08}")).collect();
     [
         ("register", json!(last)),
@@ -198,6 +202,7 @@ fn expected(first: u64, last: u64) -> [(&'static str, Json); 9] {
         ("max", json!(last)),
         ("min", json!(first)),
         ("map", json!({"last": last, "count": all.len(), "all": all})),
+        ("document", json!({"in": {"items": [0, last]}})),
         ("cart", json!(all)),
     ]
 }

@@ -310,7 +310,7 @@ impl BatchRun<'_> {
 
     /// Sends an atomic batch to the node, and again while it lacks rights.
     async fn send(&self, batch: AtomicBatch, consistency: &Consistency) -> Result<Reply, ServiceError> {
-        let again = batch.requests().iter().any(rights::may_need_rights).then(|| batch.clone());
+        let again = batch.requests().iter().any(rights::may_wait).then(|| batch.clone());
         let send = |batch| local::answered(self.service.node.batch(batch));
         let reply = send(batch).await?;
         let Some(batch) = again else { return Ok(reply) };

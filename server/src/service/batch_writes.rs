@@ -48,7 +48,7 @@ impl<'a> BatchWrites<'a> {
         if self.holds_key(&request) {
             self.busy.insert(key.clone());
         }
-        if rights::may_need_rights(&request) {
+        if rights::may_wait(&request) {
             self.repeatable.insert(key, (position, request.clone()));
         } else {
             self.repeatable.remove(&key);
@@ -97,7 +97,7 @@ impl<'a> BatchWrites<'a> {
     /// True if the next write to the same key must wait for this one.
     fn holds_key(&self, request: &Request) -> bool {
         let Operation::Write(write) = &request.operation else { return false };
-        let may_take_long = write.write.may_name_item() || rights::may_need_rights(request);
+        let may_take_long = write.write.may_name_item() || rights::may_wait(request);
         may_take_long
             && write.named.map_or(!self.is_ordinary, |named| matches!(named, Type::Bounded | Type::Json))
     }

@@ -188,7 +188,7 @@ impl Service {
         });
         let request = Request { bucket, key, operation: Operation::Write(request) };
         local::warm(self, std::slice::from_ref(&request)).await;
-        let again = rights::may_need_rights(&request).then(|| Box::new(request.clone()));
+        let again = rights::may_wait(&request).then(|| Box::new(request.clone()));
         let (mut reply, mut waited) = match consistency.level.filter(|_| is_served) {
             None => (local::send(self, request).await?, None),
             Some(level) => {

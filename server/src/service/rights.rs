@@ -1,5 +1,6 @@
 //! The wait of a write for rights to a bounded counter. The node refuses such a write and asks
-//! other holders, so the write is repeated until it succeeds or its time is up.
+//! other holders, so the write is repeated until it succeeds or its time is up. So is the write of
+//! a document whose context is ahead of the node.
 
 use super::error::ServiceError;
 use super::levels;
@@ -19,7 +20,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(25);
 
 /// True if a request may have to wait: for rights in case its key is a bounded counter, or for what
 /// its context has seen in case it is a document.
-pub(super) fn may_need_rights(Request { bucket, operation, .. }: &Request) -> bool {
+pub(super) fn may_wait(Request { bucket, operation, .. }: &Request) -> bool {
     let Operation::Write(request) = operation else { return false };
     match &request.write {
         Write::Put { .. } | Write::Map(_) | Write::Json(_) if request.context.is_some() => true,

@@ -79,6 +79,11 @@ impl PlaceName<'_> {
     }
 }
 
+/// Returns a name that sorts after all members, and before all items and pushes.
+pub(super) fn after_members() -> Field {
+    Field::from_bytes(&[ITEM]).expect("the name is short")
+}
+
 pub(super) fn is_item(name: &Field) -> bool {
     matches!(PlaceName::of(name), PlaceName::Item(..))
 }

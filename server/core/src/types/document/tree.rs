@@ -129,7 +129,8 @@ impl PlaceTree {
     /// Returns the members in byte order: those of the text, with the places laid over them.
     fn take_members(&mut self, text: Option<&Json>, planted: Planted) -> Vec<(String, Json)> {
         let mut texts = text.and_then(Json::members).unwrap_or_default();
-        let places = self.below.extract_if(.., |name, _| PlaceName::of(name) == PlaceName::Member);
+        let others = self.below.split_off(&place::after_members());
+        let places = core::mem::replace(&mut self.below, others);
         let mut members = Vec::new();
         for (name, tree) in places {
             let name = place::text(&name);
