@@ -74,8 +74,8 @@ impl<T> Decoder<T> {
 #[must_use = "a call is sent when it is awaited"]
 pub struct Change<T>(Call<T>);
 
-/// The writes that a read of one key has seen. A write with this context replaces or removes only
-/// those: later writes of others stay.
+/// The writes that a read of one key has seen. A write with this context removes only those, and
+/// merges with later writes of others.
 ///
 /// The token is opaque, valid at every node, and can be stored as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -347,8 +347,13 @@ impl<T> Change<T> {
         self.0.at_level(level)
     }
 
-    /// Limits the write to what a read has seen: it does not replace or remove later writes of
-    /// others.
+    /// Limits what the write removes to what a read has seen. Later writes of others count as
+    /// concurrent: their members, fields and increments stay.
+    ///
+    /// The write still stores all its values, which win over those that others have stored at the
+    /// same places. To write back only what you have changed in a document, use
+    /// [`Json::update`](crate::Json::update). A write over a number that has been incremented since
+    /// the read can fail with [`ContextTooOld`](crate::Code::ContextTooOld): read again.
     pub fn seen(self, context: &Context) -> Change<T> {
         let request = self.0.request.map(|request| request.header(header::CONTEXT, context.as_str()));
         Change(Call { request, ..self.0 })

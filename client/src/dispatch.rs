@@ -66,6 +66,23 @@ impl Dispatcher {
         Ok(Dispatcher(Arc::new(State { endpoints, lanes, session, gatherer, endings, settings })))
     }
 
+    /// Returns a dispatcher whose calls form a session: this one, or one with a new session.
+    pub(crate) fn in_session(&self) -> Dispatcher {
+        let State { endpoints, lanes, gatherer, endings, settings, .. } = &*self.0;
+        if settings.has_session {
+            return self.clone();
+        }
+        Dispatcher(Arc::new(State {
+            endpoints: Arc::clone(endpoints),
+            lanes: Arc::clone(lanes),
+            session: Arc::new(SharedSession::new(true)),
+            gatherer: Arc::clone(gatherer),
+            endings: endings.clone(),
+            // The shared requests belong to the client's session.
+            settings: Settings { has_session: true, sends_together: false, ..settings.clone() },
+        }))
+    }
+
     pub(crate) fn settings(&self) -> &Settings {
         &self.0.settings
     }

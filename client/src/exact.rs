@@ -5,6 +5,7 @@
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 use serde_json::value::{RawValue, to_raw_value};
+use std::collections::HashMap;
 use std::fmt::Display;
 
 /// Writes a value of the user as JSON. Fails for NaN and infinity.
@@ -26,19 +27,71 @@ pub(crate) fn to_value(json: &[u8]) -> serde_json::Result<serde_json::Value> {
 
 /// True if valid JSON has an integer that fits neither an `i64` nor a `u64`.
 pub(crate) fn has_long_integer(json: &[u8]) -> bool {
+    json.split(ends_number()).any(is_long_integer)
+}
+
+fn is_long_integer(number: &[u8]) -> bool {
+    let digits = number.strip_prefix(b"-").unwrap_or(number);
+    let fits = |text: &str| text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
+    // Every integer of 18 digits fits.
+    digits.len() > 18 && digits.iter().all(u8::is_ascii_digit) && !str::from_utf8(number).is_ok_and(fits)
+}
+
+/// Returns a function that takes the bytes of valid JSON in their order, and is true for those that
+/// cannot belong to a number.
+fn ends_number() -> impl FnMut(&u8) -> bool {
     let mut is_quoted = false;
     let mut is_escaped = false;
-    let ends_number = |byte: &u8| {
+    move |byte| {
         is_quoted ^= *byte == b'"' && !is_escaped;
         is_escaped = *byte == b'\\' && !is_escaped;
         is_quoted || !matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')
-    };
-    json.split(ends_number).any(|number| {
-        let digits = number.strip_prefix(b"-").unwrap_or(number);
-        let fits = |text: &str| text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok();
-        // Every integer of 18 digits fits.
-        digits.len() > 18 && digits.iter().all(u8::is_ascii_digit) && !str::from_utf8(number).is_ok_and(fits)
-    })
+    }
+}
+
+/// The digits of the floats in a JSON text, by the text that `serde_json` writes for them. A float
+/// that has several spellings has none.
+pub(crate) struct Digits<'a>(HashMap<Vec<u8>, Option<&'a [u8]>>);
+
+impl<'a> Digits<'a> {
+    /// Collects the digits in valid JSON. Fails if an integer and another number become one float.
+    pub(crate) fn of(json: &'a str) -> serde_json::Result<Digits<'a>> {
+        let mut floats = HashMap::new();
+        // This leaves out the last letter of `true` and `false`.
+        for digits in
+            json.as_bytes().split(ends_number()).filter(|it| it.last().is_some_and(u8::is_ascii_digit))
+        {
+            let number: serde_json::Number = serde_json::from_slice(digits)?;
+            if !number.is_f64() {
+                continue;
+            }
+            let known = floats.entry(number.to_string().into_bytes()).or_insert(Some(digits));
+            if *known == Some(digits) {
+                continue;
+            }
+            if is_long_integer(digits) || known.is_some_and(is_long_integer) {
+                return Err(serde_json::Error::custom(
+                    "`serde_json::Value` cannot tell two integers beyond 64 bits apart: update a path \
+                     that has only one, or use `get_as` and `Edits::update` with `Box<RawValue>`",
+                ));
+            }
+            *known = None;
+        }
+        Ok(Digits(floats))
+    }
+
+    /// Writes a value, with the original digits of its floats.
+    pub(crate) fn write(&self, value: &serde_json::Value) -> Box<RawValue> {
+        let rounded = value.to_string().into_bytes();
+        let mut json = Vec::with_capacity(rounded.len());
+        let mut at = 0;
+        for number in rounded.split(ends_number()) {
+            json.extend(self.0.get(number).copied().flatten().unwrap_or(number));
+            json.extend(rounded.get(at + number.len()));
+            at += number.len() + 1;
+        }
+        serde_json::from_slice(&json).expect("numbers were replaced by numbers")
+    }
 }
 
 /// A value, a serializer or a part of one that refuses NaN and infinity, and passes on all else.

@@ -25,6 +25,8 @@
 //!   before, at whatever node. [`Call::at`] asks for more, like [`Level::Quorum`].
 //! - **The client retries**, on the next node: see [`Client`]. An increment counts once
 //!   nevertheless.
+//! - **A document merges by place.** [`Json::update`] reads it, lets a closure change it, and
+//!   writes only the differences.
 //! - **A write can be limited to what you have read.** [`Multi::update`] does that by itself. For
 //!   other writes, pass the context of a read: `tags.clear().seen(&read.context)`.
 //! - **Strong keys are linearizable.** [`Client::strong`] has them, with locks, elections and
@@ -117,8 +119,8 @@ pub use strong::{Job, Lease, Lock, Strong, Versioned};
 #[doc(hidden)]
 pub use tls::{config as tls_config, handshake_failure};
 pub use types::{
-    Bounded, Changes, Counter, Crdt, Distinct, Edits, End, Flag, Handle, Json, Keep, List, Map, Max, Min,
-    Multi, Ranks, Register, Set, Sibling, Sorted, Span, Stream, Type,
+    Bounded, Changes, Counter, Crdt, Distinct, Edits, End, Flag, Handle, Json, Keep, LevelUpdate, List, Map,
+    Max, Min, Multi, Ranks, Register, Set, Sibling, Sorted, Span, Stream, Type, Update,
 };
 pub use value::Value;
 pub use watch::{KeyChange, Watch, WatchCursor, WatchEvent, WatchItem};

@@ -33,6 +33,11 @@ pub(crate) fn pause(round: u32, spread: f64) -> Duration {
     longest.mul_f64(1.0 - spread / 2.0)
 }
 
+/// Returns the pause before an update begins again. It doubles from at most 10 ms to 640 ms.
+pub(crate) fn conflict_pause(round: u32, spread: f64) -> Duration {
+    Duration::from_millis(5 << round.min(7)).mul_f64(1.0 - spread / 2.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,7 @@ import { after, test as plainTest } from "node:test";
 import { Client, Edit, NODE_CODES, Session } from "meridian-kv";
 import { Queue } from "meridian-kv/recipes/queue";
 import { testBatches } from "./batches.mjs";
+import { testDocuments } from "./documents.mjs";
 import { BINARY, Nodes, PATIENCE, PORT, serveOnce } from "./nodes.mjs";
 import { testSending } from "./sending.mjs";
 
@@ -62,6 +63,7 @@ test("the README prints what it says", () => {
 });
 
 testBatches(test, SHARED);
+testDocuments(test, SHARED);
 testSending(test, SHARED);
 
 test("the package knows the error codes of the node", async () => {

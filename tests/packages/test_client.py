@@ -160,6 +160,31 @@ class Calls(Base):
             bucket.merge("wide", {"": {name: part}})
         self.assertEqual(bucket.get("wide"), {"": wide})
 
+    def test_an_update_writes_only_its_changes_and_begins_again_after_a_conflict(self):
+        bucket, client, other = self.bucket(), self.connect(SHARED), Client(SHARED)
+        self.addCleanup(other.close)
+        self.assertIsNone(bucket.update("d", lambda _: None))
+        self.assertEqual(bucket.update("d", lambda _: {"n": [1]}, ttl=600), {"n": [1]})
+        self.assertIsNotNone(bucket.read("d").expires_in)
+        seen = []
+
+        def tenfold(document):
+            seen.append(document["n"][0])
+            other.bucket(bucket.name).json_increment("d", "credit")
+            if len(seen) == 1:
+                other.bucket(bucket.name).json_increment("d", ["n", -1])
+            document["n"][0] *= 10
+
+        self.assertEqual(bucket.update("d", tenfold), {"credit": 1, "n": [20]})
+        self.assertEqual((seen, bucket.get("d")), ([1, 2], {"credit": 2, "n": [20]}))
+        self.assertEqual(bucket.update("d", lambda n: n + 0.5, path=["n", 0]), 20.5)
+        with self.assertRaisesRegex(TypeError, "not both"):
+            bucket.update("d", lambda document: document["n"].pop())
+        self.assertEqual(bucket.get("d", path=["n", 0]), 20.5)
+        batch = Batch().update(bucket.name, "e", None, [1]).update(bucket.name, "d", None, [1])
+        codes = [it.error and it.error.code for it in client.batch(batch)]
+        self.assertEqual((codes, bucket.get("e")), ([None, "condition_failed"], [1]))
+
     def test_each_type_has_its_calls(self):
         bucket = self.bucket()
         self.assertEqual([bucket.increment("n"), bucket.increment("n", 2**63 - 2)], [1, 2**63 - 1])

@@ -204,6 +204,19 @@ export class Batch {
   }
 
   /**
+   * Writes the differences between two values of a document, where `undefined` is a missing one. It
+   * fails with `condition_failed` if a place that differs no longer equals `from`.
+   * @param {string} bucket
+   * @param {Key} key
+   * @param {unknown} from
+   * @param {unknown} to
+   * @param {Expiry & {id?: string}} [options]
+   */
+  update(bucket, key, from, to, { id, ...options } = {}) {
+    return this.#add(bucket, key, { op: "update", from, to, id, ...toFields(options, EXPIRY) });
+  }
+
+  /**
    * Applies a merge patch to a JSON document.
    * @param {string} bucket
    * @param {Key} key

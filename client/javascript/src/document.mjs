@@ -1,13 +1,17 @@
 // The calls on a JSON document.
 
-import { names } from "./values.mjs";
+import { checkOptions, checkText } from "./values.mjs";
 
 /** @typedef {import("./bucket.mjs").Expiry} Expiry */
-/** @typedef {import("./values.mjs").Path} Path */
 
 /**
- * A document that merges by field. A step of a path is the name of a member, or an index like "0"
- * or "-1". Writes create the document, and the objects on their path.
+ * The name of a member or the index of an item, or several from the document down.
+ * @typedef {string | number | (string | number)[]} Path
+ */
+
+/**
+ * A document that merges by field and by item. A step of a path is the name of a member, or an
+ * index like 0 or -1. Writes create the document, and the objects on their path.
  */
 export class Document {
   #requests;
@@ -29,7 +33,23 @@ export class Document {
    *   it, or `undefined` if there is none.
    */
   async get(path = []) {
-    return (await this.#requests.read(this.#key, { path, type: "json" }))?.value;
+    return (await this.#requests.read(this.#key, { path: steps(path).map(String), type: "json" }))?.value;
+  }
+
+  /**
+   * Reads the document, lets `change` edit it, and writes the differences.
+   *
+   * `change` gets the value at `path`, or `undefined`. It changes that in place, or returns a new
+   * one. If another write has changed one of the same places, it runs again. `id` names the member
+   * that identifies the items of arrays, in place of "id".
+   * @template [T=any]
+   * @param {(value: import("./values.mjs").Named<T> | undefined) => unknown} change
+   * @param {Expiry & {path?: Path, id?: string}} [options]
+   * @returns {Promise<import("./values.mjs").Named<T> | undefined>} The new value.
+   */
+  async update(change, options = {}) {
+    const { path = [], ...rest } = checkOptions(options, ["path", "id", "ttl", "initialTtl"]);
+    return this.#requests.update(this.#key, change, { ...rest, path: steps(path) });
   }
 
   /**
@@ -64,7 +84,7 @@ export class Document {
   }
 
   /**
-   * Adds to a number, or to 0. Concurrent increments add up, except inside an array.
+   * Adds to a number, or to 0. Concurrent increments add up.
    * @param {Path} path
    * @param {number | bigint} [by]
    * @returns {Promise<void>}
@@ -92,5 +112,14 @@ export class Document {
  * @returns {object}
  */
 function operation(op, path, rest) {
-  return { op, type: "json", path: names(path), ...rest };
+  return { op, type: "json", path: steps(path), ...rest };
+}
+
+/**
+ * @param {Path} path
+ * @returns {(string | number)[]}
+ */
+function steps(path) {
+  const listed = Array.isArray(path) ? path : [path];
+  return listed.map((step) => (Number.isSafeInteger(step) ? step : checkText(/** @type {string} */ (step))));
 }

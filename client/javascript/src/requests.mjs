@@ -3,6 +3,7 @@
 import { Buffer } from "node:buffer";
 import { MeridianError, Session, base64url, duration } from "../../recipes/javascript/client.mjs";
 import { encode, except, hasCode } from "../../recipes/javascript/client.mjs";
+import { update } from "../../recipes/javascript/document.mjs";
 import { checkOptions, fromAnswer, fromBody, integer, names } from "./values.mjs";
 
 /** @typedef {import("../../recipes/javascript/client.mjs").Answer} Answer */
@@ -54,6 +55,27 @@ export class Requests {
     this.#client = client;
     this.#name = name;
     this.#options = options;
+  }
+
+  /**
+   * Does the work of `Document.update`.
+   * @param {Key} key
+   * @param {(value: any) => unknown} change
+   * @param {{path: (string | number)[], id?: string}} options These, and the parameters of the write.
+   * @returns {Promise<any>}
+   */
+  update(key, change, { path, id, ...query }) {
+    const within = (/** @type {Session | undefined} */ session) =>
+      new Requests(this.#client, this.#name, { ...this.#options, session });
+    /** @type {import("../../recipes/javascript/document.mjs").Place} */
+    const place = {
+      path,
+      id,
+      session: this.#options.session,
+      read: async (session) => (await within(session).read(key, { path: path.map(String), type: "json" }))?.value,
+      write: (session, bytes) => within(session).send("POST", { ...query, key }, bytes),
+    };
+    return update(this.#client, place, change);
   }
 
   /**

@@ -15,7 +15,7 @@ from .recipes.client import (
     duration,
     encode,
 )
-from .values import Entry, Key, Level, Path, check_kind, from_answer, from_body, names
+from .values import Entry, Key, Level, Place, check_kind, from_answer, from_body, steps
 
 # Maximum number of keys, members or fields in a page. A node refuses more.
 PAGE_MAX = 1000
@@ -82,23 +82,23 @@ class BaseBucket:
             raise
         return True
 
-    async def _get(self, key: Key, kind: type[Any] | None, path: Path) -> Any:
+    async def _get(self, key: Key, kind: type[Any] | None, path: Place) -> Any:
         entry = await self._read(key, path)
         value = entry.value if entry else None
         if kind is not None and value is not None:
             check_kind(key, value, kind)
         return value
 
-    async def _read(self, key: Key, path: Path, **query: Any) -> Entry | None:
+    async def _read(self, key: Key, path: Place, **query: Any) -> Entry | None:
         try:
-            answer, value = await self._fetch({"key64": key, **query}, names(path))
+            answer, value = await self._fetch({"key64": key, **query}, steps(path))
         except MeridianError as error:
             if error.code in MISSING:
                 return None
             raise
         return from_answer(key, answer, value)
 
-    async def _fetch(self, query: Mapping[str, Any], path: list[str]) -> tuple[Answer, Any]:
+    async def _fetch(self, query: Mapping[str, Any], path: list[str | int]) -> tuple[Answer, Any]:
         """Returns the first answer and the whole value, which may take many pages."""
         query = {**query, "path": _pointer(path)}
         try:
@@ -173,5 +173,5 @@ def _parameter(name: str, value: Any) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _pointer(path: list[str]) -> str | None:
-    return "".join("/" + name.replace("~", "~0").replace("/", "~1") for name in path) or None
+def _pointer(path: list[str | int]) -> str | None:
+    return "".join("/" + str(step).replace("~", "~0").replace("/", "~1") for step in path) or None

@@ -127,6 +127,16 @@ class Batch:
         """Applies a merge patch to a document."""
         return self._add(bucket, key, {"op": "merge", "value": patch})
 
+    def update(
+        self, bucket: str, key: Key, before: object, after: object, *, id: str | None = None
+    ) -> "Batch":
+        """Writes the differences between two values of a document. None is a missing document.
+
+        It fails with `condition_failed` if a place that differs no longer equals `before`.
+        """
+        sides = {"from": before, "to": after, "id": id}
+        return self._add(bucket, key, {"op": "update"}, **sides)
+
     def edit(self, bucket: str, key: Key, edit: Edit) -> "Batch":
         """Changes the fields of a map."""
         if not isinstance(edit, Edit):

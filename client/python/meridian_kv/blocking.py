@@ -12,7 +12,7 @@ from .calls import Calls
 from .recipes import client as base
 from .recipes.client import Session, finish, iterate
 from .recipes.lock import Lock, lock
-from .values import Key, Level, Path
+from .values import Key, Level, Place
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -87,10 +87,10 @@ class Bucket(BaseBucket):
     client: Client
 
     @overload
-    def get(self, key: Key, *, path: Path = ()) -> Any: ...
+    def get(self, key: Key, *, path: Place = ()) -> Any: ...
     @overload
-    def get(self, key: Key, kind: type[T], *, path: Path = ()) -> T | None: ...
-    def get(self, key: Key, kind: type[Any] | None = None, *, path: Path = ()) -> Any:
+    def get(self, key: Key, kind: type[T], *, path: Place = ()) -> T | None: ...
+    def get(self, key: Key, kind: type[Any] | None = None, *, path: Place = ()) -> Any:
         """Returns the value of a key or of a map's field, or None if there is none.
 
         With `kind`, a value of another class is a `TypeError`. Its contents are not checked.
@@ -121,6 +121,7 @@ class Bucket(BaseBucket):
     append = _blocking(Calls.append)
     items = _blocking(Calls.items)
     increment_bounded = _blocking(Calls.increment_bounded)
+    update = _blocking(Calls.update)
     merge = _blocking(Calls.merge)
     json_set = _blocking(Calls.json_set)
     json_remove = _blocking(Calls.json_remove)

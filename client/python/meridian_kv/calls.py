@@ -15,7 +15,7 @@ from .values import (
     Event,
     Extremum,
     Key,
-    Path,
+    Place,
     Scored,
     from_listing,
     from_scored,
@@ -37,11 +37,11 @@ class Calls(ElementCalls, DocumentCalls):
     """
 
     @overload
-    async def get(self: BaseBucket, key: Key, *, path: Path = ()) -> Any: ...
+    async def get(self: BaseBucket, key: Key, *, path: Place = ()) -> Any: ...
     @overload
-    async def get(self: BaseBucket, key: Key, kind: type[T], *, path: Path = ()) -> T | None: ...
+    async def get(self: BaseBucket, key: Key, kind: type[T], *, path: Place = ()) -> T | None: ...
     async def get(
-        self: BaseBucket, key: Key, kind: type[Any] | None = None, *, path: Path = ()
+        self: BaseBucket, key: Key, kind: type[Any] | None = None, *, path: Place = ()
     ) -> Any:
         """Returns the value of a key or of a map's field, or None if there is none.
 
@@ -53,7 +53,7 @@ class Calls(ElementCalls, DocumentCalls):
         self: BaseBucket,
         key: Key,
         *,
-        path: Path = (),
+        path: Place = (),
         type: str | None = None,
         max_staleness: float | None = None,
         stale: bool = False,
@@ -170,7 +170,7 @@ class Calls(ElementCalls, DocumentCalls):
         """Empties a set, a sorted set or a list."""
         await self._post(key, {"op": "clear"}, context)
 
-    async def contains(self: BaseBucket, key: Key, member: str, *, path: Path = ()) -> bool:
+    async def contains(self: BaseBucket, key: Key, member: str, *, path: Place = ()) -> bool:
         """Returns True if a set has the member."""
         if not isinstance(member, str):
             raise TypeError(f"invalid member {member!r}: use a str")

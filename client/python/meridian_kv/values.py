@@ -12,6 +12,8 @@ from .recipes.client import Answer, decode, encode
 Key = str | bytes
 # The name of a map's field, or the names from the key down to a nested one.
 Path = str | Sequence[str]
+# A path in a document, where an int is the index of an item.
+Place = str | int | Sequence[str | int]
 Level = Literal["local", "region_quorum", "quorum", "all"]
 Extremum = Literal["max", "min"]
 
@@ -125,6 +127,14 @@ def names(path: Path) -> list[str]:
     if not all(isinstance(name, str) for name in listed):
         raise TypeError(f"invalid path {path!r}: use a str or a list of str")
     return [str(name) for name in listed]
+
+
+def steps(path: Place) -> list[str | int]:
+    """Returns the names and indexes in a path."""
+    listed: list[Any] = list(path) if isinstance(path, list | tuple) else [path]
+    if not all(isinstance(step, str | int) and not isinstance(step, bool) for step in listed):
+        raise TypeError(f"invalid path {path!r}: use a str, an int or a list of them")
+    return listed
 
 
 def member_list(members: Iterable[str]) -> list[str]:

@@ -123,8 +123,8 @@ export class Client {
           return answer;
         } catch (error) {
           if (!(error instanceof MeridianError)) throw error;
-          const isMissing = ["key_not_found", "field_not_found"].includes(error.code);
-          if (isMissing) session.token = error.sessionToken ?? token;
+          const hasRead = ["key_not_found", "field_not_found", "condition_failed"].includes(error.code);
+          if (hasRead) session.token = error.sessionToken ?? token;
           const isUseless = token && ["session_lost", "bad_token"].includes(error.code);
           if (!isUseless || error.outcome !== "not_applied") throw error;
           // The session keeps its token for now: a context may be the bad one.

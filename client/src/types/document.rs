@@ -2,14 +2,15 @@
 
 use super::edits::Edits;
 use super::handle::handle;
+use super::update::Update;
 use crate::call::{Call, Change, Seen, exact_json, user_json};
 use crate::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 handle! {
-    /// A JSON document that merges by field. A step of a path is the name of a member, or the index
-    /// of an item. Writes create the objects on their path.
+    /// A JSON document that merges by field and by item. A step of a [`Path`] is the name of a
+    /// member, or the index of an item. Writes create the objects on their path.
     ///
     /// [`Json::get`] reads more than 10,000 fields in pages, which together are not a snapshot. It
     /// fails for an integer beyond 64 bits, which [`Json::get_as`] reads with all digits.
@@ -32,8 +33,31 @@ impl Json {
         self.0.get(&[("path", &path.into().pointer())], |answer| user_json(answer).map(Some))
     }
 
-    /// Replaces the document, with up to 1,000 fields. To keep the concurrent changes of other
-    /// fields, use [`Json::merge`].
+    /// Reads the document, lets `change` edit it, and writes the differences. Returns the value
+    /// that `change` has left. `None` is a document that does not exist.
+    ///
+    /// If another write has changed one of the same places, `change` runs again with the new
+    /// document. At most one of its results is applied. Nothing is sent if nothing has changed.
+    /// Numbers that `change` leaves alone keep their digits.
+    ///
+    /// ```no_run
+    /// # async fn example(client: meridian_client::Client) -> Result<(), meridian_client::Error> {
+    /// let cart = client.bucket("carts").json("ada");
+    /// let without_tea = cart.update(|cart| {
+    ///     if let Some(items) = cart.as_mut().and_then(|cart| cart["items"].as_array_mut()) {
+    ///         items.retain(|item| item["sku"] != "tea");
+    ///     }
+    /// });
+    /// without_tea.id("sku").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn update<'a>(&self, change: impl FnMut(&mut Option<serde_json::Value>) + Send + 'a) -> Update<'a> {
+        Update::new(self.0.clone(), Box::new(change))
+    }
+
+    /// Replaces the document, with up to 10,000 fields. To keep the concurrent changes of other
+    /// fields, use [`Json::update`] or [`Json::merge`].
     pub fn put(&self, value: &impl Serialize) -> Change<()> {
         self.set(Path::default(), value)
     }
@@ -53,8 +77,7 @@ impl Json {
         self.edit().remove(path).change()
     }
 
-    /// Adds an integer or a float to a number, or to 0. Concurrent increments add up, except inside
-    /// an array.
+    /// Adds an integer or a float to a number, or to 0. Concurrent increments add up.
     pub fn increment(&self, path: impl Into<Path>, by: impl Into<serde_json::Value>) -> Call<()> {
         let is_narrow = size_of_val(&by) == size_of::<f32>();
         let by = by.into();
@@ -80,8 +103,8 @@ impl Json {
         Call::from(self.edit().increment(path.clone(), by)).returning(path)
     }
 
-    /// Appends to an array, or to `[]`. Concurrent pushes all stay, except inside another array.
-    /// It is repeated like a [push to a list](crate::List::push).
+    /// Appends to an array, or to `[]`. Concurrent pushes all stay. It is repeated like a
+    /// [push to a list](crate::List::push).
     pub fn push(&self, path: impl Into<Path>, value: &impl Serialize) -> Change<()> {
         self.edit().push(path, value).change()
     }

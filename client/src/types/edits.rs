@@ -15,14 +15,14 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// Edits of a [document](super::Json) that apply in their order, all or none. Together they write
-/// up to 1,000 fields.
+/// up to 10,000 fields.
 #[must_use = "edits are sent when they are awaited"]
 #[derive(Debug)]
 pub struct Edits {
     key: KeyRef,
     operations: Vec<ValueOperation>,
     error: Option<Error>,
-    /// True if two nodes would both apply an edit: a push, or an edit of an item by its index.
+    /// True if two nodes would both apply an edit: a push, an update, or an edit by an index.
     is_pinned: bool,
     timeout: Option<Duration>,
     context: Option<Context>,
@@ -56,13 +56,34 @@ impl Edits {
             if by.get() == "null" {
                 return Err(serde_json::Error::custom("an increment must be a finite number"));
             }
-            Ok(ValueOperation { fields, value: None, by: Some(by) })
+            Ok(ValueOperation { by: Some(by), ..ValueOperation::new(fields, None) })
         })
     }
 
     /// Appends to an array, or to `[]`.
     pub fn push(self, path: impl Into<Path>, value: &impl Serialize) -> Edits {
         Edits { is_pinned: true, ..self }.with_value("push", &path.into(), value)
+    }
+
+    /// Writes the differences between `from` and `to`, which are `None` for a missing place. `id`
+    /// names the member that identifies the items of arrays, in place of `id`.
+    ///
+    /// The edits fail with [`ConditionFailed`](crate::Code::ConditionFailed) if a place that
+    /// differs no longer equals `from`. [`Json::update`](super::Json::update) then reads again.
+    pub fn update<T: Serialize>(
+        self,
+        path: impl Into<Path>,
+        from: Option<&T>,
+        to: Option<&T>,
+        id: Option<&str>,
+    ) -> Edits {
+        Edits { is_pinned: true, ..self }.with("update", &path.into(), |mut fields| {
+            if let Some(id) = id {
+                fields["id"] = id.into();
+            }
+            let [from, to] = [from, to].map(|json| json.map(exact::to_json).transpose());
+            Ok(ValueOperation { from: from?, to: to?, ..ValueOperation::new(fields, None) })
+        })
     }
 
     /// Limits the edits to what a read has seen: see [`Change::seen`].

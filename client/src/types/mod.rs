@@ -17,6 +17,7 @@ mod stream;
 mod distinct;
 mod bounded;
 mod edits;
+mod update;
 mod document;
 
 pub use bounded::Bounded;
@@ -37,3 +38,4 @@ pub use set::Set;
 pub use sorted::{Keep, Ranks, Sorted};
 pub use span::Span;
 pub use stream::Stream;
+pub use update::{LevelUpdate, Update};

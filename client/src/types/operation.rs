@@ -13,6 +13,10 @@ pub(super) struct ValueOperation {
     pub(super) value: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) by: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) from: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) to: Option<Box<RawValue>>,
 }
 
 /// Several operations on one key.
@@ -23,6 +27,6 @@ pub(super) struct ValueOperations {
 
 impl ValueOperation {
     pub(super) fn new(fields: serde_json::Value, value: Option<Box<RawValue>>) -> ValueOperation {
-        ValueOperation { fields, value, by: None }
+        ValueOperation { fields, value, by: None, from: None, to: None }
     }
 }

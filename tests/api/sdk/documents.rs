@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// An integer beyond 64 bits.
 const ID: i128 = 10_769_150_350_006_150_715_113_082_367;
@@ -121,4 +122,51 @@ async fn a_long_integer_is_read_with_its_digits_or_refused() {
     bucket.multi("s").put(Value::json(&[ID]).unwrap()).await.unwrap();
     bucket.multi("s").update(|siblings| siblings[0].clone()).await.unwrap();
     assert_eq!(node.get("/v1/kv/b/s").unwrap().text(), format!("[{ID}]"));
+}
+
+#[tokio::test]
+async fn an_update_writes_only_its_changes_and_begins_again_after_a_conflict() {
+    let (_scratch, node, client) = node("sdk-update");
+    let cart = client.bucket("b").json("cart");
+    let stored = || node.get("/v1/kv/b/cart").unwrap().text();
+    let post = |body: &str| {
+        assert_eq!(node.request("POST", "/v1/kv/b/cart", &[], body.as_bytes()).unwrap().status, 200)
+    };
+    assert_eq!(cart.update(|_| {}).await.unwrap(), None);
+    let expiring = cart.ttl(Duration::from_secs(600));
+    let created = expiring.update(|cart| *cart = Some(json!({"n": 1}))).at(Level::All).await.unwrap();
+    assert_eq!((created.value, created.copies), (Some(json!({"n": 1})), 1));
+    assert!(cart.read().await.unwrap().unwrap().expires_in.is_some());
+
+    let mut runs = 0;
+    let tenfold = cart.update(|n| {
+        runs += 1;
+        post(r#"{"op":"increment","path":["credit"]}"#);
+        if runs == 1 {
+            post(r#"{"op":"increment","path":["n"]}"#);
+        }
+        *n = n.as_ref().and_then(serde_json::Value::as_i64).map(|n| json!(n * 10));
+    });
+    assert_eq!(tenfold.path("n").await.unwrap(), Some(json!(20)));
+    assert_eq!((runs, stored().as_str()), (2, r#"{"credit":2,"n":20}"#));
+    let hopeless = cart.update(|cart| {
+        post(r#"{"op":"increment","path":["n"]}"#);
+        *cart = Some(json!({"n": 0}));
+    });
+    let error = hopeless.timeout(Duration::from_secs(2)).await.unwrap_err();
+    assert_eq!((error.code(), error.outcome()), (Some(Code::ConditionFailed), Outcome::NotApplied));
+
+    let mut batch = client.batch();
+    batch.add(cart.edit().update("list", None, Some(&[1]), None).remove("n"));
+    batch.await.unwrap().check_writes().unwrap();
+    cart.increment(Path::from("list").index(-1), 1).await.unwrap();
+    let missing = cart.set(Path::from("none").index(0), &1).await.unwrap_err();
+    assert_eq!(
+        (missing.code(), stored().as_str()),
+        (Some(Code::FieldNotFound), r#"{"credit":2,"list":[2]}"#)
+    );
+
+    // These would look alike to the closure, which could then not move them.
+    cart.put(&[ID, ID + 1]).await.unwrap();
+    assert!(matches!(cart.update(|_| {}).await.unwrap_err().kind(), Kind::Decode(_)));
 }

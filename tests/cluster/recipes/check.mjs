@@ -14,6 +14,7 @@ import { Logins } from "../../../client/recipes/javascript/logins.mjs";
 import { register } from "../../../client/recipes/javascript/naming.mjs";
 import { Queue } from "../../../client/recipes/javascript/queue.mjs";
 import { RateLimiter } from "../../../client/recipes/javascript/rate-limit.mjs";
+import { ShoppingCart } from "../../../client/recipes/javascript/shopping-cart.mjs";
 
 const [N1, N2, N3] = process.argv.slice(2);
 const STRONG = "strong.js";
@@ -94,6 +95,15 @@ async function mergingKeys() {
   await other.add("tea", -3);
   await other.add("tea", 2);
   assert.deepEqual(await other.articles(), map({ milk: 1, tea: 2 }));
+
+  const shopping = new ShoppingCart(at(N1), "js", "grace");
+  await shopping.remove("tea");
+  for (const [sku, qty] of [["tea", 2], ["jam", 1], ["tea", 2]]) await shopping.add(sku, qty);
+  const moved = new ShoppingCart(at(N2), "js", "grace", { session: shopping.session });
+  assert.deepEqual(await moved.articles(), map({ tea: 4, jam: 1 }));
+  await moved.remove("jam");
+  await moved.checkOut(map({ tea: 3, milk: 1 }));
+  assert.deepEqual(await shopping.articles(), map({ tea: 1 }));
 }
 
 async function strongKeys() {
@@ -147,7 +157,14 @@ async function aCut() {
   const listed = map({ "web/1": "10.0.0.7:80" });
   assert.deepEqual([await next(names), await next(addresses)], ["a", listed]);
   await until(() => terms.length);
+  const near = new ShoppingCart(at(N1), "js", "both");
+  await near.add("tea", 2);
+  const far = new ShoppingCart(at(N3), "js", "both", { session: new Session(near.session.token) });
+  const bought = await far.articles();
   await ask("cut n3");
+  await near.add("tea");
+  await far.checkOut(bought);
+  await far.add("tea", 4);
   const cart = new Cart(at(N1), "js", "cut");
   await cart.add("tea");
   assert.deepEqual(await new Cart(at(N3), "js", "cut").articles(), map({}));
@@ -160,6 +177,7 @@ async function aCut() {
     return held.token;
   });
   await ask("heal n3");
+  for (const side of [near, far]) await until(async () => (await side.articles()).get("tea") === 5);
   await candidate;
   assert.ok(terms[1].token > between);
   await assert.rejects(terms[0].write({ fenced: "a" }), { code: "lock_lost" });

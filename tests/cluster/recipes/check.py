@@ -19,6 +19,7 @@ from meridian.lock import lock
 from meridian.logins import Logins
 from meridian.naming import registered
 from meridian.rate_limit import RateLimiter
+from meridian.shopping_cart import ShoppingCart
 from meridian.work_queue import Queue
 
 N1, N2, N3 = sys.argv[1:]
@@ -115,6 +116,16 @@ def merging_keys():
     other.add("tea", 2)
     assert other.articles() == {"milk": 1, "tea": 2}
 
+    shopping = ShoppingCart(at(N1), "py", "grace")
+    shopping.remove("tea")
+    for sku, qty in ("tea", 2), ("jam", 1), ("tea", 2):
+        shopping.add(sku, qty)
+    moved = ShoppingCart(at(N2), "py", "grace", shopping.session)
+    assert moved.articles() == {"tea": 4, "jam": 1}
+    moved.remove("jam")
+    moved.check_out({"tea": 3, "milk": 1})
+    assert shopping.articles() == {"tea": 1}
+
 
 def strong_keys():
     def add_one(node):
@@ -172,7 +183,14 @@ def a_cut():
         candidate = pool.submit(campaign, at(N3), STRONG, "leader", "a", lead, ttl=5)
         assert (next(names), next(addresses)) == ("a", {"web/1": "10.0.0.7:80"})
         until(lambda: terms)
+        near = ShoppingCart(at(N1), "py", "both")
+        near.add("tea", 2)
+        far = ShoppingCart(at(N3), "py", "both", Session(near.session.token))
+        bought = far.articles()
         ask("cut n3")
+        near.add("tea")
+        far.check_out(bought)
+        far.add("tea", 4)
         cart = Cart(at(N1), "py", "cut")
         cart.add("tea")
         assert Cart(at(N3), "py", "cut").articles() == {}
@@ -184,6 +202,7 @@ def a_cut():
             assert read(at(N2), STRONG, "fenced") == (None, None)
             assert "b" in names and {} in addresses
         ask("heal n3")
+        until(lambda: near.articles() == far.articles() == {"tea": 5})
         candidate.result()
         assert terms[1].token > held.token
         assert {"web/1": "10.0.0.7:80"} in addresses

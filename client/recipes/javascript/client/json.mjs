@@ -45,12 +45,9 @@ export function decode(text) {
   // This also refuses what is not JSON.
   const plain = JSON.parse(text);
   if (!/\d{16}|\d[.eE]|-0/.test(text)) return plain;
-  let isInString = false;
-  const marked = text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
-    if (token === '"') isInString = !isInString;
-    if (isInString || token === '"') return token;
-    return isLarge(token) || String(Number(token)) !== token ? `"${MARK}${token}"` : token;
-  });
+  const marked = replaceNumbers(text, (token) =>
+    isLarge(token) || String(Number(token)) !== token ? `"${MARK}${token}"` : token,
+  );
   if (marked.length === text.length) return plain;
   return JSON.parse(marked, function (name, part) {
     if (typeof part !== "string" || !part.startsWith(MARK)) return part;
@@ -62,11 +59,44 @@ export function decode(text) {
 }
 
 /**
+ * Gives the fractions in JSON the digits that they have in an earlier text. A fraction loses them
+ * when a program copies it out of the object that `decode` has made.
+ * @param {string} text
+ * @param {string} original
+ * @returns {string}
+ */
+export function restoreDigits(text, original) {
+  /** @type {Map<string, string | undefined>} A number with several spellings has none. */
+  const known = new Map();
+  replaceNumbers(original, (token) => {
+    const number = Number(token);
+    if (Number.isSafeInteger(number) || !Number.isFinite(number) || isLarge(token)) return token;
+    const rounded = encode(number);
+    known.set(rounded, known.has(rounded) && known.get(rounded) !== token ? undefined : token);
+    return token;
+  });
+  return known.size === 0 ? text : replaceNumbers(text, (token) => known.get(token) ?? token);
+}
+
+/**
  * @param {string} type
  * @returns {boolean} True for a content type of JSON.
  */
 export function isJson(type) {
   return /^[^;]*[/+]json\s*(;|$)/i.test(type);
+}
+
+/**
+ * @param {string} text Valid JSON.
+ * @param {(digits: string) => string} replace
+ * @returns {string}
+ */
+function replaceNumbers(text, replace) {
+  let isInString = false;
+  return text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') isInString = !isInString;
+    return isInString || token === '"' ? token : replace(token);
+  });
 }
 
 /**

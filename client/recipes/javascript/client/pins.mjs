@@ -81,7 +81,7 @@ function mayDoubleAtKey(bucket, write, type) {
  * @returns {boolean}
  */
 function mayDouble({ op = "", path, member }, type) {
-  if (type === "bounded" || ["push", "insert", "append"].includes(op)) return true;
+  if (type === "bounded" || ["push", "insert", "append", "update"].includes(op)) return true;
   // The second attempt would find another item at the index.
   const hasIndex = Array.isArray(path) && path.some((step) => /^[+-]?\d+$/.test(step));
   if (hasIndex) return type === undefined || type === "json";

@@ -220,7 +220,7 @@ class BaseClient(ABC):
                 try:
                     answer = await self.call(method, target, body, headers=headers, **options)
                 except MeridianError as error:
-                    if error.code in ("key_not_found", "field_not_found"):
+                    if error.code in ("key_not_found", "field_not_found", "condition_failed"):
                         session.token = error.session_token or token
                     is_useless = token and error.code in ("session_lost", "bad_token")
                     if not is_useless or error.outcome != "not_applied":

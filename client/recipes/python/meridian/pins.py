@@ -189,7 +189,7 @@ def _needs_pin(bucket: str, op: dict[str, Any], named: object) -> bool:
         kind = step.get("type", named)
         path = step.get("path")
         names = path if isinstance(path, list) else []
-        if kind == "bounded" or step.get("op") in ("push", "insert", "append"):
+        if kind == "bounded" or step.get("op") in ("push", "insert", "append", "update"):
             return True
         # Without a type, the key may be a bounded counter.
         if step.get("op") == "increment" and not (kind or names or "member" in step):
