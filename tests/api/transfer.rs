@@ -235,3 +235,56 @@ fn an_export_takes_a_prefix_and_tells_if_its_node_is_behind() {
     let refused = export(&["--max-staleness=1s"]);
     assert!(refused.ended_with(1, "the export is incomplete") && !refused.stdout.contains("complete"));
 }
+
+#[test]
+fn records_of_each_format_become_documents() {
+    let scratch = Scratch::new("import-documents");
+    let node = NodeProcess::start(scratch.path(), &[]).expect("it starts");
+    prints(&node, "bucket declare declared put=json");
+    let record = r#"{"id":"7","price":"19.990"}"#;
+    let export = format!(
+        "{}\n{}\n",
+        json!({"key": "7", "type": "register", "value": record, "content_type": "text/plain"}),
+        json!({"key": "8", "type": "register", "value": 5})
+    );
+    for (bucket, content, options) in [
+        ("lines", record, "--key id --type json"),
+        ("array", &format!("[{record}]"), "--key id --type JSON"),
+        ("csv", "id;price\r\n7;19.990\r\n", "--key id --type json"),
+        ("export", &export, "--type json"),
+        ("declared", record, "--key id"),
+    ] {
+        // The second import replaces the document.
+        for _ in 0..2 {
+            summary(import(&node, &scratch, bucket, content, &options.split(' ').collect::<Vec<_>>()));
+            assert_eq!(prints(&node, &format!("get {bucket}/7 --type json")), record);
+            prints(&node, &format!(r#"merge {bucket}/7 {{"new":1}}"#));
+        }
+    }
+    assert_eq!(prints(&node, "get export/8 --type register"), "5");
+    // An export keeps its types, whatever the policy says.
+    summary(import(&node, &scratch, "declared", &export, &[]));
+    assert_eq!(prints(&node, "get declared/7 --type register"), record);
+    let strong = import(&node, &scratch, "strong.b", record, &["--key", "id", "--type", "json"]);
+    assert_eq!(strong.code(), Some(2), "{}", strong.stderr);
+}
+
+#[tokio::test]
+async fn a_long_array_and_a_wide_object_come_back_from_an_export_and_a_backup() {
+    let scratch = Scratch::new("json-long");
+    let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
+    let app = meridian_client::Client::connect([old.url()]).unwrap().bucket("app");
+    // Together they are just below 4 MiB, and four times the limit of a value.
+    let items: Vec<Value> = (0..32).map(|n| json!([n, "x".repeat(131_000)])).collect();
+    for item in &items {
+        app.json("long").push("log", item).await.unwrap();
+    }
+    let wide: Value = (0..10_000).map(|n| (n.to_string(), n)).collect();
+    app.json("wide").put(&wide).await.unwrap();
+    copy_twice(&scratch, &old, &new, "app");
+    for (key, right) in [("long", json!({ "log": items })), ("wide", wide)] {
+        for bucket in ["app", "copy"] {
+            assert!(new.get(&format!("/v1/kv/{bucket}/{key}")).unwrap().json() == right, "{bucket}/{key}");
+        }
+    }
+}

@@ -247,8 +247,9 @@ fn the_packed_binary_runs_the_demo_and_leaves_nothing_behind() {
     let demo = Program::new(binary).arg("demo").env_clear().env("TMPDIR", scratch.path()).with_children();
     let is_empty = || std::fs::read_dir(scratch.path()).expect("the directory exists").next().is_none();
     let story = demo.run().unwrap();
-    assert!(story.contains("visits  1300              1300              1300"), "{story}");
-    assert!(story.contains("stock   0                 0                 0"), "{story}");
+    assert!(story.contains("visits  1300                 1300                 1300"), "{story}");
+    assert!(story.contains("cart    tea×3 jam×2 egg×1    tea×3 jam×2 egg×1    tea×3 jam×2 egg×1"), "{story}");
+    assert!(story.contains("stock   0                    0                    0"), "{story}");
     for line in ["n1 (eu)  increment  accepted", "n1 (eu)  lock       refused", "n2 (us)  lock       granted"]
     {
         assert!(story.contains(line), "{story}");

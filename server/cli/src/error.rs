@@ -7,7 +7,7 @@ use meridian_client::{Code, Kind};
 const CONDITION_FAILED: u8 = 3;
 
 /// Advice of a node for HTTP, each with its form for the command line.
-const ADVICE: [(&str, &str); 8] = [
+const ADVICE: [(&str, &str); 9] = [
     (
         "send `Authorization: Bearer TOKEN`, or set MERIDIAN_TOKEN for the commands",
         "set MERIDIAN_TOKEN, or give --token-file. At the node's machine, give --data-dir DIR to an administrative \
@@ -18,6 +18,7 @@ const ADVICE: [(&str, &str); 8] = [
     ("send the Meridian-Context of a read", "give the --context of `get --json`"),
     ("a PUT that has a context and ?ttl=", "a `put` that has --context and --ttl"),
     (" ?overwrite=true", " --overwrite"),
+    (" ?type=json", " --type json"),
     (" ?type=", " --type"),
     (" copies=", " --copies "),
 ];

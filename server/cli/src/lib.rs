@@ -119,6 +119,7 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
         match name {
             "ls" => list::run(matches, environment).await,
             "del" if contents::deletes_many(matches) => contents::delete(matches, environment).await,
+            "edit" => key::edit::run(matches, environment).await,
             "batch" => batch::run(matches, environment).await,
             "export" => transfer::export::run(matches, environment).await,
             "import" => transfer::import::run(matches, environment).await,

@@ -44,7 +44,7 @@ fn needs_pin(operation: &Value, kind: Option<&str>) -> bool {
     let may_be = |wanted: &str| kind.is_none_or(|kind| input::word(kind) == wanted);
     let Some(name) = operation["op"].as_str().map(input::word) else { return false };
     match (&*name, &operation["path"]) {
-        ("push" | "insert" | "append", _) => true,
+        ("push" | "insert" | "append" | "update", _) => true,
         ("increment", Value::Null) => operation["member"].is_null() && may_be("bounded"),
         (_, Value::Array(steps)) => may_be("json") && steps.iter().any(may_be_index),
         (_, path) => may_be("json") && path.as_str().is_some_and(|path| path.split('/').any(is_number)),

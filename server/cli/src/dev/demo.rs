@@ -4,7 +4,8 @@ use super::nodes::{LocalCluster, LocalNode, Ports};
 use crate::signals::until_signal;
 use anyhow::{bail, ensure};
 use clap::Command;
-use meridian_client::{Client, Code, Method, Request};
+use meridian_client::{Client, Code, Json, Method, Path, Request};
+use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::time::{Duration, Instant};
@@ -87,9 +88,10 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     wait_converged(&nodes).await?;
 
     print_line(
-        "\n1. Write a text to n1, a set to n2, a counter and some stock to n3. Then read from every node:",
+        "\n1. Write a text and a cart to n1, a set to n2, a counter and stock to n3. Then read from every node:",
     )?;
     n1.put_title("Hello").await?;
+    n1.cart().put(&json!({"items": [{"sku": "tea", "qty": 1}, {"sku": "jam", "qty": 1}]})).await?;
     n2.add_tag("news").await?;
     n3.add_visits(VISITS_BEFORE).await?;
     stock_up(&nodes).await?;
@@ -100,8 +102,9 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     n1.cut_links(&["n2", "n3"]).await?;
     let began = Instant::now();
     tokio::try_join!(n1.write("from n1", "eu", 1), n2.write("from n2", "us", 2))?;
+    edit_cart(n1, n2).await?;
     let seconds = began.elapsed().as_secs_f64();
-    print_line(&format!("   {} writes in {seconds:.2} s, none refused.", 2 * 3 * ROUNDS))?;
+    print_line(&format!("   {} writes in {seconds:.2} s, none refused.", 2 * 3 * ROUNDS + 3))?;
     print_values(&nodes).await?;
 
     print_line(&format!("\n3. Only {STOCK} items are in stock, and {STOCK} customers come to each side:"))?;
@@ -118,11 +121,12 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     let expected = VISITS_BEFORE + ROUNDS + 2 * ROUNDS;
     ensure!(first == second && second == third, "the nodes do not agree");
     ensure!(first.visits == i128::from(expected), "the counter is {}, not {expected}", first.visits);
-
+    ensure!(first.cart == "tea×3 jam×2 egg×1", "the cart is {}", first.cart);
     ensure!(sold.0 + sold.1 == STOCK && first.stock == 0, "of {STOCK} items, {sold:?} were sold");
     print_line(&format!(
         "\n   title   The last write wins.\n   \
          tags    The tags that were added on both sides are there.\n   \
+         cart    n1 changed the tea, n2 the jam and the egg, in one JSON array: all three edits stay.\n   \
          visits  {VISITS_BEFORE} + {ROUNDS} × 1 at n1 + {ROUNDS} × 2 at n2 = {expected}: none lost, none counted twice.\n   \
          stock   {} sold at n1 + {} at n2 = {STOCK}: both sides kept selling, and no item was sold twice.",
         sold.0, sold.1
@@ -130,6 +134,19 @@ async fn play(nodes: &[LocalNode]) -> anyhow::Result<()> {
     print_line(
         "\nTo try it yourself, run `meridian dev`: it starts three nodes and prints their addresses.\n",
     )
+}
+
+/// Changes different items of the cart at two nodes, in three writes.
+async fn edit_cart(one: &DemoNode, other: &DemoNode) -> anyhow::Result<()> {
+    let more_tea = one.cart().update(|items| {
+        let items = items.iter_mut().filter_map(Value::as_array_mut).flatten();
+        for item in items.filter(|item| item["sku"] == "tea") {
+            item["qty"] = 3.into();
+        }
+    });
+    more_tea.path("items").id("sku").await?;
+    other.cart().increment(Path::from("items").index(1).member("qty"), 1).await?;
+    Ok(other.cart().push("items", &json!({"sku": "egg", "qty": 1})).await?)
 }
 
 /// Creates the stock. Each node sells one more item, because a new node sells only after it has
@@ -192,13 +209,14 @@ async fn print_values(nodes: &[DemoNode]) -> anyhow::Result<[Values; 3]> {
     let [n1, n2, n3] = nodes else { unreachable!("the demo starts {NODES} nodes") };
     let values = [n1.read().await?, n2.read().await?, n3.read().await?];
     let row = |name: &str, cells: [&str; 3]| {
-        let line = format!("   {name:8}{:18}{:18}{}", cells[0], cells[1], cells[2]);
+        let line = format!("   {name:8}{:21}{:21}{}", cells[0], cells[1], cells[2]);
         print_line(line.trim_end())
     };
     print_line("")?;
     row("", [&n1.name, &n2.name, &n3.name])?;
     row("title", values.each_ref().map(|values| values.title.as_str()))?;
     row("tags", values.each_ref().map(|values| values.tags.as_str()))?;
+    row("cart", values.each_ref().map(|values| values.cart.as_str()))?;
     let visits = values.each_ref().map(|values| values.visits.to_string());
     row("visits", visits.each_ref().map(String::as_str))?;
     row("stock", values.each_ref().map(|values| values.stock.to_string()).each_ref().map(String::as_str))?;
@@ -226,6 +244,7 @@ struct DemoNode {
 struct Values {
     title: String,
     tags: String,
+    cart: String,
     visits: i128,
     stock: i128,
 }
@@ -234,6 +253,10 @@ impl DemoNode {
     fn new(node: &LocalNode) -> anyhow::Result<DemoNode> {
         let name = format!("{} ({})", node.id, node.region);
         Ok(DemoNode { name, http: node.http.clone(), client: Client::connect([&node.http])? })
+    }
+
+    fn cart(&self) -> Json {
+        self.client.bucket("demo").json("cart")
     }
 
     async fn put_title(&self, title: &str) -> anyhow::Result<()> {
@@ -280,7 +303,10 @@ impl DemoNode {
         let bucket = self.client.bucket("demo");
         let title = bucket.register("title").get().await?;
         let tags = bucket.set("tags").get().await?.unwrap_or_default();
+        let items: Vec<Value> = self.cart().get_field("items").await?.unwrap_or_default();
+        let show = |item: &Value| format!("{}×{}", item["sku"].as_str().unwrap_or_default(), item["qty"]);
         Ok(Values {
+            cart: items.iter().map(show).collect::<Vec<_>>().join(" "),
             title: title.as_ref().and_then(|title| title.text()).unwrap_or_default().to_owned(),
             tags: tags.into_iter().collect::<Vec<_>>().join(", "),
             stock: bucket.bounded("stock").get().await?.unwrap_or_default(),
@@ -291,7 +317,7 @@ impl DemoNode {
     /// Drops all packets between this node and `others`, and no longer those that an earlier call
     /// named.
     async fn cut_links(&self, others: &[&str]) -> anyhow::Result<()> {
-        let body = serde_json::json!({ "cut": others }).to_string();
+        let body = json!({ "cut": others }).to_string();
         self.client.send(Request::new(Method::PUT, "/v1/dev/links").body(body)).await?;
         Ok(())
     }

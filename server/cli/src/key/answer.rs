@@ -219,7 +219,7 @@ fn parsed(answer: &Answer) -> Option<&RawValue> {
 }
 
 /// Indents JSON, with a line for each item. Keeps the text of numbers, and has no limit of depth.
-fn indented(json: &str) -> String {
+pub(super) fn indented(json: &str) -> String {
     let mut out = String::new();
     let mut depth = 0_usize;
     let mut quoted = false;

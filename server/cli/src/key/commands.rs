@@ -11,13 +11,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 /// Returns the definitions.
-pub(crate) fn commands() -> [Command; 20] {
+pub(crate) fn commands() -> [Command; 21] {
     let [push, pop, trim, append] = of_elements();
     [
         put(),
         get(),
         del(),
         merge(),
+        edit(),
         inc(),
         add(),
         rem(),
@@ -91,6 +92,28 @@ fn merge() -> Command {
              meridian merge users/44 '{\"address\":{\"city\":\"London\"},\"nickname\":null}'\n  \
              meridian merge users/44 '{\"zip\":\"N1\"}' --path /address",
         )
+}
+
+fn edit() -> Command {
+    let about = "Opens a JSON document in your editor, and writes only what you have changed";
+    let path = Arg::new("path").long("path").value_name("POINTER").value_parser(field);
+    let id = Arg::new("id").long("id").value_name("MEMBER");
+    let arguments = [
+        key(),
+        path.help("Edit only this place, a JSON Pointer like /address"),
+        id.help("Member that identifies the items of arrays [default: id]"),
+        consistency(),
+        ttl(),
+        initial_ttl(),
+    ];
+    connect::with_arguments(Command::new("edit").about(about).args(arguments)).after_help(
+        "The editor is $VISUAL, $EDITOR or vi. A missing key begins as {}. What others write meanwhile\n\
+         stays. If they change a place that you change too, nothing is written, and the exit code is 3.\n\
+         After any error, your text stays in a file that the message names.\n\n\
+         Examples:\n  \
+         meridian edit users/44\n  \
+         meridian edit carts/ada --id sku",
+    )
 }
 
 fn get() -> Command {

@@ -4,6 +4,7 @@ mod answer;
 mod commands;
 mod elements;
 mod request;
+pub(super) mod edit;
 
 pub(super) use commands::{commands, consistency};
 pub(super) use request::value;
@@ -38,13 +39,8 @@ pub(super) async fn run(
     if let Some(advice) = advice {
         eprintln!("{advice}");
     }
-    if let Some(Unconfirmed { acks, wanted, .. }) = unconfirmed {
-        if acks == 0 {
-            eprintln!("applied: the nodes that hold the key cannot be reached, and get the write later");
-        } else {
-            let message = "applied, but the level is not reached yet";
-            eprintln!("{message}: {acks} of {wanted} nodes have the write, and the others get it later");
-        }
+    if let Some(unconfirmed) = unconfirmed {
+        warn_unconfirmed(&unconfirmed);
         if answer.body.is_empty() {
             call.result = ResultKind::Done;
         }
@@ -62,6 +58,16 @@ pub(super) async fn run(
     }
     let output = answer::format(call.result, &call.key, &answer, environment.format(matches))?;
     environment.write(output).map(|_| ())
+}
+
+/// Says that a write has not reached its level.
+fn warn_unconfirmed(Unconfirmed { acks, wanted, .. }: &Unconfirmed) {
+    if *acks == 0 {
+        eprintln!("applied: the nodes that hold the key cannot be reached, and get the write later");
+    } else {
+        let message = "applied, but the level is not reached yet";
+        eprintln!("{message}: {acks} of {wanted} nodes have the write, and the others get it later");
+    }
 }
 
 /// Returns an answer, and the details if it has not reached its level.

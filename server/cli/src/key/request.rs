@@ -60,10 +60,10 @@ pub(super) struct Call {
 }
 
 /// Arguments that most commands on a key have.
-struct KeyOptions {
-    key: KeyArg,
-    kind: Option<String>,
-    field: Option<FieldArg>,
+pub(super) struct KeyOptions {
+    pub(super) key: KeyArg,
+    pub(super) kind: Option<String>,
+    pub(super) field: Option<FieldArg>,
     context: Option<String>,
     /// The time to live, with its parameter.
     ttl: Option<(&'static str, Duration)>,
@@ -74,26 +74,7 @@ struct KeyOptions {
 /// Builds the request of a command. Reads the value from a file or from `input` if the arguments
 /// say so.
 pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Result<Call, CliError> {
-    let mut level: Vec<(&str, String)> =
-        LEVEL_PARAMETERS.iter().filter_map(|name| Some((*name, one(matches, name)?))).collect();
-    // The node waits up to 1 s for the level. Its answer must come before the command ends.
-    let time_max = one::<Duration>(matches, "timeout").unwrap_or(Duration::MAX) / 2;
-    if !level.is_empty() && time_max < Duration::from_secs(1) {
-        level.push(("timeout", format!("{}ms", time_max.as_millis())));
-    }
-    level.extend(one(matches, "wait").map(|wait| ("wait", ttl::format(wait))));
-    let key = match one(matches, "KEY") {
-        Some(DeleteArg::Key(key)) => key,
-        _ => one(matches, "KEY").expect("clap requires it"),
-    };
-    let options = KeyOptions {
-        key,
-        kind: one(matches, "type"),
-        field: one(matches, "path"),
-        context: one(matches, "context"),
-        ttl: ["ttl", "initial_ttl"].into_iter().find_map(|name| Some((name, one(matches, name)?))),
-        level,
-    };
+    let options = KeyOptions::of(matches);
     let has_field = options.field.is_some();
     let (request, result) = match name {
         "get" => (options.get(matches), ResultKind::Value),
@@ -146,8 +127,31 @@ fn operation_result(name: &str, has_field: bool) -> ResultKind {
 }
 
 impl KeyOptions {
+    pub(super) fn of(matches: &ArgMatches) -> KeyOptions {
+        let mut level: Vec<(&str, String)> =
+            LEVEL_PARAMETERS.iter().filter_map(|name| Some((*name, one(matches, name)?))).collect();
+        // The node waits up to 1 s for the level. Its answer must come before the command ends.
+        let time_max = one::<Duration>(matches, "timeout").unwrap_or(Duration::MAX) / 2;
+        if !level.is_empty() && time_max < Duration::from_secs(1) {
+            level.push(("timeout", format!("{}ms", time_max.as_millis())));
+        }
+        level.extend(one(matches, "wait").map(|wait| ("wait", ttl::format(wait))));
+        let key = match one(matches, "KEY") {
+            Some(DeleteArg::Key(key)) => key,
+            _ => one(matches, "KEY").expect("clap requires it"),
+        };
+        KeyOptions {
+            key,
+            kind: one(matches, "type"),
+            field: one(matches, "path"),
+            context: one(matches, "context"),
+            ttl: ["ttl", "initial_ttl"].into_iter().find_map(|name| Some((name, one(matches, name)?))),
+            level,
+        }
+    }
+
     /// Returns the path of the key, with the type as a parameter.
-    fn path(&self) -> String {
+    pub(super) fn path(&self) -> String {
         let path = self.path_without_type();
         self.kind.iter().fold(path, |path, kind| kv::with_parameter(&path, "type", kind))
     }
@@ -162,7 +166,7 @@ impl KeyOptions {
         self.ttl.iter().fold(path, |path, (name, ttl)| kv::with_parameter(&path, name, &ttl::format(*ttl)))
     }
 
-    fn get(&self, matches: &ArgMatches) -> Request {
+    pub(super) fn get(&self, matches: &ArgMatches) -> Request {
         let mut path = self.path();
         if let Some(field) = &self.field {
             path = kv::with_parameter(&path, "path", &field.pointer);
@@ -211,7 +215,7 @@ impl KeyOptions {
         self.post(path, body)
     }
 
-    fn post(&self, path: String, body: Vec<u8>) -> Request {
+    pub(super) fn post(&self, path: String, body: Vec<u8>) -> Request {
         let request = Request::new(Method::POST, self.with_ttl(path)).header("content-type", JSON);
         pins::with_operations(request, body, self.kind.as_deref())
     }

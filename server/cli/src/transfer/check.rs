@@ -16,6 +16,7 @@ pub(super) struct Import {
     pub(super) form: FileForm,
     pub(super) limits: NodeLimits,
     pub(super) is_strong: bool,
+    pub(super) stores_documents: bool,
     pub(super) skips_conflicts: bool,
     pub(super) skips_invalid: bool,
     pub(super) pushes_items: bool,
@@ -106,6 +107,10 @@ impl Import {
         output.flush().map_err(unwritten)
     }
 
+    fn converted(&self, record: Record) -> Result<Record, String> {
+        if self.stores_documents { record.into_document() } else { Ok(record) }
+    }
+
     fn check_record(&self, record: &Record) -> Result<(), String> {
         let is_register = matches!(record.kind, None | Some(Type::Register)) && record.path.is_empty();
         if record.is_conflict {
@@ -151,12 +156,15 @@ impl ImportPass<'_> {
         };
         self.count += 1;
         Ok(Some(record.and_then(|record| {
+            let line = record.line;
             let valid = if self.repeats.binary_search(&self.count).is_ok() {
                 Err(format!("an earlier record has the key `{}`", escape_bytes(record.key.as_bytes())))
             } else {
-                self.import.check_record(&record)
+                self.import
+                    .converted(record)
+                    .and_then(|record| self.import.check_record(&record).map(|()| record))
             };
-            valid.map_err(|cause| format!("line {}: {cause}", record.line)).map(|()| record)
+            valid.map_err(|cause| format!("line {line}: {cause}"))
         })))
     }
 }

@@ -87,6 +87,7 @@ fn read(
         file,
         limits: NodeLimits::default(),
         is_strong: false,
+        stores_documents: false,
         skips_conflicts: true,
         skips_invalid,
         pushes_items: false,

@@ -1,6 +1,7 @@
 //! The records that an import or a restore makes of all its formats.
 
 use super::clock::now_ms;
+use super::long_array;
 use crate::elements::restored;
 use crate::http::{field, member};
 use crate::line::{ExportLine, raw};
@@ -18,6 +19,7 @@ use meridian_core::base::path::Path;
 use meridian_core::causal::cell::{Type, VALUE_BYTES_MAX};
 use meridian_core::types::document::check_places;
 use meridian_core::value::json::Json;
+use serde_json::value::RawValue;
 
 /// Version of the format.
 pub(super) const FORMAT_VERSION: u64 = 1;
@@ -147,6 +149,21 @@ impl Record {
         })
     }
 
+    /// Turns a record of the user's file into a document, and also a register of an export that
+    /// holds a JSON object or array. Other records stay as they are.
+    pub(super) fn into_document(self) -> Result<Record, String> {
+        let RecordValue::Bytes { bytes, .. } = &self.content else { return Ok(self) };
+        let is_register = self.kind == Some(Type::Register) && self.path.is_empty();
+        // The content type says nothing: curl sends JSON as a form, and `meridian put` as text.
+        let has_places = || bytes.trim_ascii_start().first().is_some_and(|first| b"{[".contains(first));
+        let is_valid = || serde_json::from_slice::<&RawValue>(bytes).is_ok();
+        if self.kind.is_some() && !(is_register && has_places() && is_valid()) {
+            return Ok(self);
+        }
+        let content = document(&[], &String::from_utf8_lossy(bytes))?;
+        Ok(Record { kind: Some(Type::Json), content, ..self })
+    }
+
     /// True if `next` has more of the same key: members, siblings or fields.
     pub(super) fn goes_on_in(&self, next: &Record) -> bool {
         let are_fields = !self.path.is_empty() && !next.path.is_empty();
@@ -167,7 +184,7 @@ impl Record {
             }
             RecordValue::Entries(page) => page.entries.iter().map(entry_bytes).max().unwrap_or(0),
             RecordValue::Document(parts) => {
-                parts.iter().map(|(_, part)| part.as_str().len()).max().unwrap_or(0)
+                parts.iter().map(|(_, part)| long_array::bytes_needed(part)).max().unwrap_or(0)
             }
             _ => 0,
         }

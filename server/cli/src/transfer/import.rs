@@ -44,7 +44,8 @@ pub(crate) fn command() -> Command {
     let option = |name, value, help| Arg::new(name).long(name).value_name(value).help(help);
     let of_own_file = |name, value, help| option(name, value, help).requires("key");
     let to = Arg::new("to").long("to").value_name("URL");
-    let to = to.conflicts_with_all(["FILE", "key", "csv", "skip-conflicts", "push-items", "endpoint"]);
+    let to =
+        to.conflicts_with_all(["FILE", "key", "csv", "skip-conflicts", "push-items", "type", "endpoint"]);
     // A URL is parsed later, because an error here would show its password.
     let first =
         |text: &str| if is_url(text) { Ok(text.to_owned()) } else { bucket(text).map(|_| text.into()) };
@@ -75,6 +76,9 @@ pub(crate) fn command() -> Command {
                 .value_parser(|text: &str| (text != "none").then(|| character(text)).transpose()),
             of_own_file("skip-invalid", "FILE", "Write invalid records and repeated keys to this new file, and import the rest")
                 .value_parser(value_parser!(PathBuf)),
+            option("type", "TYPE", "Store each record as a document, which merges by field. In an export, this converts the registers that hold a JSON object or array")
+                .ignore_case(true)
+                .value_parser(["json"]),
             set("skip-conflicts", "Import only the first type of a key or field that has several"),
             set("push-items", "Push the items of queues, under new names [default: leave them out]"),
             to.help("Redis port of the node that gets the keys of the Redis server"),
@@ -86,6 +90,7 @@ pub(crate) fn command() -> Command {
         "Examples:\n  \
          meridian import users users.jsonl\n  \
          meridian import users people.csv --key email\n  \
+         meridian import users users.json --key id --type json\n  \
          meridian import films films.tsv --key title --quote none --skip-invalid refused.tsv\n  \
          gunzip < orders.json.gz | meridian import orders - --key id\n  \
          meridian import redis://old-cache:6379 --to redis://127.0.0.1:7680 --follow\n\n\
@@ -112,6 +117,9 @@ pub(crate) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let path =
         path.ok_or_else(|| CliError::Usage("name the FILE to import, or - for standard input".into()))?;
     let bucket = bucket(&first).map_err(CliError::Usage)?;
+    if matches.contains_id("type") && is_strong(bucket.as_str()) {
+        return Err(CliError::Usage("a strong bucket holds no documents: leave out --type".into()));
+    }
     let access = ClientAccess::of(matches, &environment)?;
     let client = access.client(matches, &environment)?;
     let is_input = path.as_os_str() == "-";
@@ -132,6 +140,7 @@ pub(crate) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         form,
         limits: NodeLimits::default(),
         is_strong: is_strong(bucket.as_str()),
+        stores_documents: matches.contains_id("type"),
         skips_conflicts: flag(matches, "skip-conflicts"),
         skips_invalid: matches.contains_id("skip-invalid"),
         pushes_items: flag(matches, "push-items"),
@@ -147,7 +156,9 @@ pub(crate) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     // The writer's client runs on another thread.
     let client = access.client(matches, &environment)?;
     let timeout = one::<Duration>(matches, "timeout").expect("it has a default");
-    let writer = KeyWriter::open(client, bucket, timeout, matches!(import.form, FileForm::Export)).await?;
+    let writer =
+        KeyWriter::open(client, bucket, timeout, matches!(import.form, FileForm::Export), &import.limits)
+            .await?;
     let summary = unless_interrupted(import.write(writer, &checked, &live)).await.map_err(|error| {
         let name = escape_line(&name);
         CliError::Failed(format!("the import of {name} is incomplete, and can be repeated: {error}"))

@@ -21,6 +21,7 @@ fn open(
         file,
         limits: NodeLimits::default(),
         is_strong: false,
+        stores_documents: false,
         skips_conflicts: false,
         skips_invalid: false,
         pushes_items: false,

@@ -7,6 +7,7 @@ use crate::CliError;
 use crate::transfer::background::progress;
 use crate::transfer::conflicts::Layers;
 use crate::transfer::format::Record;
+use crate::transfer::limits::NodeLimits;
 use crate::transfer::writer::KeyWriter;
 use indicatif::ProgressBar;
 use meridian_client::Client;
@@ -68,12 +69,13 @@ pub(super) async fn fill(
     targets: &Targets,
     client: Client,
     timeout: Duration,
+    limits: &NodeLimits,
 ) -> Result<RestoreSummary, CliError> {
     let Some(first) = targets.values().next() else { return Ok(RestoreSummary::default()) };
     let mut filling = Filling {
         backup,
         targets,
-        writer: KeyWriter::open(client, first.bucket.clone(), timeout, true).await?,
+        writer: KeyWriter::open(client, first.bucket.clone(), timeout, true, limits).await?,
         bar: progress(
             "restored",
             Some(targets.keys().map(|bucket| backup.contents.buckets[bucket].records).sum()),

@@ -247,8 +247,9 @@ impl Restore<'_> {
             revision = Some(raised.revision);
         }
         let timeout = one::<Duration>(self.matches, "timeout").expect("it has a default");
+        let limits = NodeLimits::ask_aside(&self.client).await?;
         let mut summary =
-            RestoreSummary { revision, ..fill(self.backup, &self.targets, writing, timeout).await? };
+            RestoreSummary { revision, ..fill(self.backup, &self.targets, writing, timeout, &limits).await? };
         // Keys are written faster into a bucket without a policy.
         for (bucket, BucketTarget { bucket: target, .. }) in &self.targets {
             let Some(policy) = &self.backup.contents.buckets[bucket].policy else { continue };
