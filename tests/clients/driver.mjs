@@ -2,6 +2,7 @@
 
 import { createInterface } from "node:readline";
 import { Client, MeridianError } from "meridian-kv";
+import { decode } from "meridian-kv/recipes/client";
 
 /** @type {Record<string, (bucket: import("meridian-kv").Bucket, key: string, value: string) => Promise<unknown>>} */
 const CALLS = {
@@ -16,6 +17,9 @@ const CALLS = {
   append: (bucket, key, value) => bucket.append(key, { v: value }),
   "json-push": (bucket, key, value) => bucket.json(key).push("items", value),
   "json-remove": (bucket, key, value) => bucket.json(key).remove(["items", value]),
+  "json-credit": (bucket, key, value) => bucket.json(key).increment("credit", Number(value)),
+  "json-update": (bucket, key, value) => update(bucket.json(key), value),
+  "json-set": (bucket, key, value) => bucket.json(key).set([], decode(value)),
   "json-integer": (bucket, key, value) => bucket.json(key).merge({ n: BigInt(value) }),
   "json-float": (bucket, key, value) => bucket.json(key).merge({ n: Number(value) }),
   "put-float": (bucket, key, value) => bucket.put(key, { n: Number(value) }),
@@ -26,6 +30,32 @@ const CALLS = {
 let client;
 /** The last error for each bucket and key. */
 const errors = new Map();
+
+/**
+ * Changes a cart like `update` in `driver.rs`. It copies the items, as many programs do.
+ * @param {import("meridian-kv").Document} document
+ * @param {string} change
+ * @returns {Promise<unknown>}
+ */
+async function update(document, change) {
+  const [verb, digits] = change.split(":");
+  const number = Number(digits);
+  let runs = 0;
+  let chosen;
+  const apply = (/** @type {{items: Record<string, unknown>[]}} */ cart = { items: [] }) => {
+    const items = cart.items.map((item) => ({ ...item }));
+    const index = number % items.length;
+    runs++;
+    chosen = ["add", "reverse"].includes(verb) ? undefined : cart.items[index];
+    if (verb === "add") items.push({ sku: number });
+    else if (verb === "reverse") items.reverse();
+    else if (chosen && verb === "remove") items.splice(index, 1);
+    else if (chosen) items[index][verb] = number;
+    return { ...cart, items };
+  };
+  await document.update(apply, { id: "sku" });
+  return [runs, chosen ?? null];
+}
 
 /**
  * Makes a call, and returns its result as text.
@@ -43,7 +73,7 @@ async function call(name, words) {
     const options = { level: /** @type {import("meridian-kv").Level} */ (level) };
     if (name === "repeat") return await client.repeat(errors.get(`${bucket}/${key}`)).then(() => "ok");
     const value = await CALLS[name](client.bucket(bucket, options), key, argument);
-    return ["get", "pop"].includes(name) ? `ok ${JSON.stringify(value ?? null)}` : "ok";
+    return ["get", "pop", "json-update"].includes(name) ? `ok ${JSON.stringify(value ?? null)}` : "ok";
   } catch (error) {
     const text = JSON.stringify(String(error));
     if (error instanceof MeridianError) {

@@ -8,6 +8,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
+from decimal import Decimal
 from typing import Any
 
 from meridian_kv import Client, MeridianError, aio
@@ -34,6 +35,9 @@ def begin(client: Any, name: str, level: str, bucket_name: str, key: str, value:
         "append": lambda: bucket.append(key, {"v": value}),
         "json-push": lambda: bucket.json_push(key, "items", value),
         "json-remove": lambda: bucket.json_remove(key, ["items", value]),
+        "json-credit": lambda: bucket.json_increment(key, "credit", int(value)),
+        "json-update": lambda: update(bucket, key, *value.split(":")),
+        "json-set": lambda: bucket.json_set(key, [], json.loads(value, parse_float=Decimal)),
         "json-integer": lambda: bucket.merge(key, {"n": int(value)}),
         "json-float": lambda: bucket.merge(key, {"n": float(value)}),
         "put-float": lambda: bucket.put(key, {"n": float(value)}),
@@ -51,6 +55,30 @@ async def settle(result: Any) -> Any:
 async def copy(bucket: Any, source: str, target: str) -> None:
     """Reads a document, and writes what it has read."""
     await settle(bucket.json_set(target, [], await settle(bucket.get(source))))
+
+
+async def update(bucket: Any, key: str, verb: str, digits: str) -> tuple[int, Any]:
+    """Changes a cart like `update` in `driver.rs`."""
+    number = int(digits)
+    chosen: list[Any] = []
+
+    def change(stored: Any) -> Any:
+        cart = stored or {"items": []}
+        items = cart["items"]
+        chosen.append(None)
+        if verb == "add":
+            items.append({"sku": number})
+        elif verb == "reverse":
+            items.reverse()
+        elif items and verb == "remove":
+            chosen[-1] = items.pop(number % len(items))
+        elif items:
+            chosen[-1] = dict(items[number % len(items)])
+            items[number % len(items)][verb] = number
+        return cart
+
+    await settle(bucket.update(key, change, id="sku"))
+    return len(chosen), chosen[-1]
 
 
 def fork(client: Any, level: str, bucket: str, keys: str) -> str:
@@ -85,7 +113,7 @@ async def call(client: Any, number: str, name: str, *words: str) -> None:
         value = await settle(begin(client, name, *words))
         if name == "pop":
             value = value and value.value
-        reply(number, f"ok {json.dumps(value)}" if name in ("get", "pop") else "ok")
+        reply(number, f"ok {json.dumps(value)}" if name in ("get", "pop", "json-update") else "ok")
     except MeridianError as error:
         ERRORS[words[1:3]] = error
         # The errors of 0.2.0 have no pin.

@@ -6,11 +6,11 @@
 //! The outcome is `unknown pinned` if the error has the write's idempotency key and pin.
 
 use anyhow::{Context as _, Result, bail};
-use meridian_client::{Call, Client, End, Error, Kind, Level, Outcome};
+use meridian_client::{Call, Client, End, Error, Json, Kind, Level, Outcome};
 use meridian_harness::{PATIENCE, Process, Program};
 use serde::Serialize;
-use serde_json::json;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -164,6 +164,9 @@ async fn call(client: &Client, words: &[String], errors: &Errors) -> Result<Stri
         "append" => write(bucket.stream(key).append([("v", value)]), level).await,
         "json-push" => write(bucket.json(key).push("items", &value), level).await,
         "json-remove" => write(bucket.json(key).remove(["items", value]), level).await,
+        "json-credit" => write(bucket.json(key).increment("credit", value.parse::<u64>()?), level).await,
+        "json-update" => update(&bucket.json(key), value).await,
+        "json-set" => write(bucket.json(key).put(&RawValue::from_string(value.into())?), level).await,
         "json-integer" => write(bucket.json(key).merge(&Number { n: value.parse::<i128>()? }), level).await,
         "json-float" => write(bucket.json(key).merge(&Number { n: value.parse::<f32>()? }), level).await,
         "put-float" => {
@@ -175,6 +178,32 @@ async fn call(client: &Client, words: &[String], errors: &Errors) -> Result<Stri
         }
         _ => bail!("unknown call `{name}`"),
     }
+}
+
+/// Changes a cart as `VERB:NUMBER` says. `add` appends an item with that sku, and `reverse` turns
+/// the items around. The number chooses the item for `remove`, and for any other verb, which is a
+/// field that gets the number. The result has the number of the closure's runs, and the item.
+async fn update(cart: &Json, change: &str) -> Result<String> {
+    let (verb, number) = change.split_once(':').context("a change is VERB:NUMBER")?;
+    let number: usize = number.parse()?;
+    let (mut runs, mut chosen) = (0, None);
+    let update = cart.update(|cart| {
+        let cart = cart.get_or_insert_with(|| json!({"items": []}));
+        let items: &mut Vec<Value> = cart["items"].as_array_mut().expect("a cart has items");
+        (runs, chosen) = (runs + 1, None);
+        match (verb, number.checked_rem(items.len())) {
+            ("add", _) => items.push(json!({"sku": number})),
+            ("reverse", _) => items.reverse(),
+            (_, None) => {}
+            ("remove", Some(index)) => chosen = Some(items.remove(index)),
+            (field, Some(index)) => {
+                chosen = Some(items[index].clone());
+                items[index][field] = number.into();
+            }
+        }
+    });
+    update.id("sku").await?;
+    Ok(format!("ok {}", json!([runs, chosen])))
 }
 
 async fn write<T: Send + 'static>(call: impl Into<Call<T>>, level: &str) -> Result<String> {

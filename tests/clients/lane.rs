@@ -62,6 +62,10 @@ impl<'a> Lane<'a> {
                 let answer = routes::read(cluster, &self.bucket, key, "")?;
                 check(&if answer.status == 200 { answer.text() } else { answer.field("code") }, expected)
             }
+            ["sets", key, json] => {
+                let target = format!("/v1/kv/{}/{key}?type=json&consistency=all", self.bucket);
+                cluster.request(0, "PUT", &target, json).map(drop)
+            }
             ["entries", key] => {
                 let page = routes::read(cluster, &self.bucket, key, "&limit=9")?.json();
                 let entries = page["entries"].as_array().with_context(|| format!("no entries in {page}"))?;
@@ -159,6 +163,7 @@ impl<'a> Lane<'a> {
             match fault {
                 "passes" => proxy.set(Mode::Pass),
                 "loses" => proxy.set(Mode::Lose),
+                "drops" => proxy.set(Mode::Drop),
                 "holds" => proxy.set(Mode::Hold(bucket.clone())),
                 "delays" => proxy.set(Mode::Delay),
                 "delivers" => delivered += proxy.deliver()?,

@@ -8,4 +8,5 @@ mod routes;
 mod lane;
 mod table;
 mod load;
+mod carts;
 mod previous;

@@ -22,6 +22,8 @@ pub(crate) enum Mode {
     Pass,
     /// The connection breaks in place of each successful answer to a POST.
     Lose,
+    /// The connection breaks in place of each POST, which no node gets.
+    Drop,
     /// Requests that name this bucket wait until the mode changes.
     Hold(String),
     /// The connection breaks at the first attempt of each POST, which waits for [`Proxy::deliver`].
@@ -191,6 +193,10 @@ impl Shared {
             }
             if state.mode == Mode::Delay && is_post && !state.delayed.contains_key(&call) {
                 state.delayed.insert(call, request);
+                return Ok(());
+            }
+            if state.mode == Mode::Drop && is_post {
+                state.calls.lost.insert(call);
                 return Ok(());
             }
             while matches!(&state.mode, Mode::Hold(bucket) if request.head.contains(bucket)) {

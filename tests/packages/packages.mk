@@ -12,8 +12,8 @@ packages-test: build .python-tools .packages ## builds the packages for Python a
 	MERIDIAN_BIN="$${MERIDIAN_BIN:-$(abspath $(TARGET_DIRECTORY))/release/meridian}" tests/packages/run test $(LANGUAGES)
 
 clients-test: export MERIDIAN_FULL_SIZE = 1
-clients-test: build .packages ## sends 72,000 pushes, appends and sales from all clients while nodes fail; none may count twice
-	$(SUITE) clients -- --nocapture load::
+clients-test: build .packages ## sends 72,000 pushes, appends and sales from all clients while nodes fail, and updates 1,000 carts in three regions
+	$(SUITE) clients -- --nocapture --test-threads=1 load:: carts::
 
 packages-test clients-test upgrade-test: TEST_PROGRAMS = node python3
 .packages: .setup .node-tools .package-tools
