@@ -180,9 +180,9 @@ fn a_document_is_written_back_without_inventing_numbers_or_undoing_edits() {
     to["name"] = "b".into();
     let batch = json!({"ops": [{"bucket": "app", "key": "d", "op": "update", "from": from, "to": to}]});
     assert_eq!(bench.with("POST", "/v1/batch", &[], batch.to_string()).json()["results"][0]["status"], 200);
-    bench.post(DOCUMENT, r#"{"op":"set","path":["",""],"value":5}"#, r#"{"changed":1}"#);
+    bench.post(TYPED, r#"{"op":"set","path":["",""],"value":5}"#, r#"{"changed":1}"#);
     assert_eq!(bench.get(&format!("{DOCUMENT}?path=//")).text(), "5");
-    bench.post(DOCUMENT, r#"{"op":"remove","path":[""]}"#, r#"{"changed":1}"#);
+    bench.post(DOCUMENT, r#"{"op":"remove","path":[""],"type":"json"}"#, r#"{"changed":1}"#);
     bench.reads(DOCUMENT, "json", r#"{"city":"b","credit":97,"name":"b"}"#);
 }
 
@@ -224,6 +224,15 @@ fn heavy_a_document_with_ten_thousand_members_is_written_read_and_written_back()
     bench.post(DOCUMENT, &update, r#"{"changed":10000}"#);
     assert_eq!(bench.with("PATCH", DOCUMENT, &[], wide(3).to_string()).status, 200);
     assert!(bench.get(DOCUMENT).json() == wide(3));
+
+    // An update may change a document that is larger than a value, but store no such value.
+    let text = "x".repeat(700_000);
+    for name in ["a", "b"] {
+        assert_eq!(bench.with("PATCH", "/v1/kv/app/long", &[], json!({name: text}).to_string()).status, 200);
+    }
+    let update = |to: Value| json!({"op": "update", "from": {"a": text, "b": text}, "to": to}).to_string();
+    bench.post("/v1/kv/app/long", &update(json!({"a": text, "b": text, "n": 1})), r#"{"changed":1}"#);
+    bench.refused("POST", "/v1/kv/app/long", &update(json!({"a": text.repeat(2)})), (413, "value_too_large"));
 }
 
 #[cfg_attr(not(debug_assertions), tokio::test)]

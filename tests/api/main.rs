@@ -9,6 +9,7 @@ mod bounded;
 mod cli;
 mod contents;
 mod documents;
+mod edit;
 mod elements;
 mod http_buckets;
 mod http_inspect;

@@ -118,7 +118,7 @@ fn an_unreadable_policy_is_not_treated_as_an_empty_one() {
     let mut gone = Batch::default();
     rows.into_iter().for_each(|row| gone.delete(Space::Cell, row));
     lab.members[N1].disk.write(&gone).expect("a healthy disk");
-    for write in [put("a"), Write::Observe(vec![1])] {
+    for write in [put("a"), Write::Observe(vec![1]), increment(1)] {
         assert_eq!(lab.refused(N1, "k", write_of(write, None, None)), Refusal::PolicyUnread);
     }
     // Writes that do not need the policy succeed.
@@ -126,10 +126,7 @@ fn an_unreadable_policy_is_not_treated_as_an_empty_one() {
     assert_eq!(lab.write_as(N1, "k", Type::Register, put("a")), Written::Put(Type::Register));
     assert_eq!(lab.write(N1, "none", Write::Delete), Written::Done);
     assert_eq!(lab.write(N1, "none", reset()), Written::Counter(0));
-    assert_eq!(
-        lab.write(N1, "counter", increment(1)),
-        Written::Counter(1),
-        "only a counter supports the operation"
-    );
+    assert_eq!(lab.write_as(N1, "counter", Type::Counter, increment(1)), Written::Counter(1));
+    assert_eq!(lab.write(N1, "counter", increment(1)), Written::Counter(2));
     assert_eq!(lab.read(N1, "k", None), "a");
 }

@@ -129,6 +129,15 @@ pub fn field(text: &str) -> Result<Field, NameError> {
 /// # Errors
 /// Says why it is not a valid path.
 pub fn pointer(text: &str) -> Result<Path, String> {
+    pointer_of(text, field)
+}
+
+/// Like [`pointer()`], and takes empty names too, which the members of a document may have.
+pub(super) fn read_pointer(text: &str) -> Result<Path, String> {
+    pointer_of(text, |name| Field::from_bytes(&from_text(name)))
+}
+
+fn pointer_of(text: &str, field: fn(&str) -> Result<Field, NameError>) -> Result<Path, String> {
     if text.is_empty() {
         return Ok(Path::default());
     }
@@ -138,8 +147,7 @@ pub fn pointer(text: &str) -> Result<Path, String> {
             return Err("`~` must be followed by 0 or 1: write `~0` for `~`, and `~1` for `/`".into());
         }
         let name = name.replace("~1", "/").replace("~0", "~");
-        // The member of a document may have an empty name.
-        Field::from_bytes(&from_text(&name)).map_err(|error| error.to_string())
+        field(&name).map_err(|error| error.to_string())
     };
     let fields = names.split('/').map(unescaped).collect::<Result<_, String>>()?;
     Path::new(fields).map_err(|error| error.to_string())

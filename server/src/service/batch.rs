@@ -46,7 +46,7 @@ impl Service {
     ) -> Result<Served<BatchReply>, ServiceError> {
         for request in call.operations.iter_mut().filter(|_| !matches!(caller, Caller::Peer)) {
             if let Operation::Write(request) = &mut request.operation {
-                local::fit_to_version(self, &mut request.write)?;
+                local::fit_to_version(self.node.membership().version(), &mut request.write)?;
             }
         }
         let here = |call| self.batch_as_holder(options.clone(), call);

@@ -80,7 +80,7 @@ impl Service {
             call.wants_value = WantsValue::Never;
         }
         if !matches!(caller, Caller::Peer) {
-            local::fit_to_version(self, &mut call.request.write)?;
+            local::fit_to_version(self.node.membership().version(), &mut call.request.write)?;
         }
         if let Some(write) = call.pinned(self.shards).filter(|_| !matches!(caller, Caller::Peer)) {
             let pinned = PinnedCall { service: self, options: &options, call, write };

@@ -10,6 +10,7 @@ use crate::node::handle::RequestError;
 use crate::node::published::Published;
 use meridian_api::error::Code;
 use meridian_core::base::name::{Bucket, Key, MEMBER_BYTES_MAX};
+use meridian_core::base::version::Version;
 use meridian_core::causal::cell::Type;
 use meridian_core::node::{Operation, Reply, Request};
 use meridian_core::query::listing::{Entry, Position};
@@ -17,7 +18,7 @@ use meridian_core::replica::read::{Part, ReadRequest, ReadResult};
 use meridian_core::replica::write::Write;
 use meridian_core::types::Failure;
 use meridian_core::types::Refusal;
-use meridian_core::types::document::JsonOp;
+use meridian_core::types::document::{JsonAction, JsonOp};
 use meridian_core::types::sorted::SortedOp;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -134,9 +135,9 @@ pub(super) fn check_policy(
 }
 
 /// Leaves a write with only what a node of 0.2.0 can decode, until the version switch.
-pub(super) fn fit_to_version(service: &Service, write: &mut Write) -> Result<(), ServiceError> {
+pub(super) fn fit_to_version(version: Version, write: &mut Write) -> Result<(), ServiceError> {
     let Write::Json(ops) = write else { return Ok(()) };
-    if service.node.membership().version().has_format(11) {
+    if version.has_format(11) {
         return Ok(());
     } else if ops.iter().any(JsonOp::is_update) {
         return Err(Refusal::NotSwitched("`update`").into());
@@ -154,8 +155,19 @@ pub(super) fn check_values(service: &Service, write: &Write) -> Result<(), Servi
             let mut long = ops.iter().filter_map(SortedOp::member).filter(|it| it.len() > MEMBER_BYTES_MAX);
             long.try_for_each(|member| check_value(service, member))
         }
+        Write::Json(ops) => ops.iter().flat_map(new_parts).try_for_each(|part| check_value(service, part)),
         other => other.element_values().try_for_each(|value| check_value(service, value)),
     }
+}
+
+/// Returns the parts of an operation's value that must each fit the limit. An update may change a
+/// larger document: its growth counts, and each of its strings.
+fn new_parts(op: &JsonOp) -> Vec<&[u8]> {
+    let Some(value) = op.value() else { return Vec::new() };
+    let JsonAction::Update(update) = &op.action else { return vec![value.as_str().as_bytes()] };
+    let growth = value.as_str().as_bytes().get(update.from.as_ref().map_or(0, |from| from.as_str().len())..);
+    let longest = value.tokens().max_by_key(|token| token.len());
+    growth.into_iter().chain(longest.map(str::as_bytes)).collect()
 }
 
 /// Like [`check_values`], for one value.

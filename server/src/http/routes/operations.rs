@@ -67,6 +67,11 @@ struct OperationList<'a> {
 /// 400 for an invalid operation, 413 for too many, and 422 for numbers beyond 64 bits and for
 /// operations of several types.
 pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError> {
+    parse_as(body, None)
+}
+
+/// Like [`parse`], for a request that may name a type.
+pub(in crate::http) fn parse_as(body: &[u8], named: Option<Type>) -> Result<(Write, Lifetime), ApiError> {
     let mut ops = read(body)?;
     check_size(ops.iter().map(|op| op.members.as_ref().map_or(1, |members| members.len().max(1))))?;
     let mut lifetime = Lifetime::Usual;
@@ -75,7 +80,7 @@ pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError>
     }
     ops.retain(|op| !changes_lifetime(op));
     let write = match ops.iter().filter(|op| op.path.is_some()).count() {
-        _ if ops.iter().any(document::is_named_by) => {
+        _ if ops.iter().any(|op| document::is_named_by(op, named)) => {
             ops.iter().try_for_each(|op| check_fields(op, document::fields_of(op)?))?;
             check_fields_set(Write::Json(ops.iter().map(document::operation).collect::<Result<_, _>>()?))?
         }

@@ -54,14 +54,14 @@ pub struct Document<'a> {
 #[derive(Default)]
 pub(super) struct PlaceChanges {
     /// The places whose stored rows are gone, with those below them. None is below another.
-    pub(super) removed: BTreeMap<Path, Reach>,
+    pub(super) removed: BTreeMap<Path, RemovalScope>,
     pub(super) registers: BTreeMap<Path, NewRegister>,
     pub(super) increments: BTreeMap<Path, Decimal>,
 }
 
 /// The rows that a removal takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum RemovalScope {
     /// Those that the context of the write covers, if it has one.
     Context,
     /// All that this node has, because the new value was made from them.
@@ -141,7 +141,7 @@ impl<'a> Document<'a> {
     }
 
     /// Takes away the rows at and below a place.
-    pub(super) fn remove(&mut self, at: &Path, reach: Reach) {
+    pub(super) fn remove(&mut self, at: &Path, scope: RemovalScope) {
         let is_removed = self.changes.removal_of(at).is_some();
         let PlaceChanges { removed, registers, increments } = &mut self.changes;
         remove_below(registers, at);
@@ -150,7 +150,7 @@ impl<'a> Document<'a> {
         remove_below(&mut self.sizes, at);
         if !is_removed {
             remove_below(removed, at);
-            removed.insert(at.clone(), reach);
+            removed.insert(at.clone(), scope);
         }
     }
 
@@ -170,7 +170,7 @@ impl<'a> Document<'a> {
                 _ if self.changes.removal_of(&path).is_some() => None,
                 FieldRow::Head(head) => {
                     let register = PlaceRegister::of(&head);
-                    // A number or an array may contain increments and pushes that its write removed.
+                    // Such a value may contain increments or pushes that its write has removed.
                     if let Some(PlaceRegister { value: Some((dot, value)), .. }) = &register
                         && matches!(value.kind(), JsonKind::Number | JsonKind::Array)
                     {
@@ -201,10 +201,10 @@ impl<'a> Document<'a> {
 }
 
 impl PlaceChanges {
-    /// Returns the reach of the removal at or above a place, if there is one.
-    pub(super) fn removal_of(&self, at: &Path) -> Option<Reach> {
-        let (removed, reach) = self.removed.range(..=at).next_back()?;
-        removed.leads_to(at).then_some(*reach)
+    /// Returns the scope of the removal at or above a place, if there is one.
+    pub(super) fn removal_of(&self, at: &Path) -> Option<RemovalScope> {
+        let (removed, scope) = self.removed.range(..=at).next_back()?;
+        removed.leads_to(at).then_some(*scope)
     }
 }
 

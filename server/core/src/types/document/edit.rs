@@ -1,6 +1,6 @@
 //! One write to a document: runs its operations, and keeps each array within its limits.
 
-use super::draft::{ArraySize, Document, DocumentRoom, Reach};
+use super::draft::{ArraySize, Document, DocumentRoom, RemovalScope};
 use super::effects::effects;
 use super::operation::{JsonAction, JsonOp, JsonStep};
 use super::place::{self, Place, PlaceName};
@@ -68,7 +68,7 @@ pub(crate) fn update(
         changed: 0,
         folds: 0,
         updated: 0,
-        reach: Reach::Context,
+        scope: RemovalScope::Context,
         context,
         stamp,
         runs: 0,
@@ -89,7 +89,7 @@ impl DocumentEdit<'_> {
         for series in ops.chunk_by(|one, next| pushes(one) && pushes(next) && one.path == next.path) {
             let items = || Json::joined(series.iter().filter_map(JsonOp::value).cloned());
             let joined = (series.len() > 1).then(|| JsonAction::Push(items()));
-            self.reach = if series[0].is_update() { Reach::All } else { Reach::Context };
+            self.scope = if series[0].is_update() { RemovalScope::All } else { RemovalScope::Context };
             self.run(&series[0].path, joined.as_ref().unwrap_or(&series[0].action))?;
             self.changed += series.len() as u64 - 1;
         }

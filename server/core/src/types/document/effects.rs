@@ -1,6 +1,6 @@
 //! Turning the changes of a document into the effects of a delta.
 
-use super::draft::{NewRegister, PlaceChanges, Reach};
+use super::draft::{NewRegister, PlaceChanges, RemovalScope};
 use crate::base::hlc::Hlc;
 use crate::base::name::ContentType;
 use crate::base::path::Path;
@@ -22,7 +22,7 @@ pub(super) fn effects(
     planted: Planted,
 ) -> Result<Vec<(Path, Effect)>, Failure> {
     let (mut effects, resets) = (Vec::new(), &mut ResetLimit::default());
-    let context_at = |at: &Path| context.filter(|_| changes.removal_of(at) != Some(Reach::All));
+    let context_at = |at: &Path| context.filter(|_| changes.removal_of(at) != Some(RemovalScope::All));
     for at in changes.removed.keys() {
         if !planted.has(Bug::GrownSlotStays) {
             map::check_undivided(stored.at(at), context_at(at))?;

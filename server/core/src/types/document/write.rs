@@ -1,6 +1,6 @@
 //! The changes of single places: setting, removing, adding and inserting.
 
-use super::draft::{ArraySize, Document, NewRegister, Reach};
+use super::draft::{ArraySize, Document, NewRegister, RemovalScope};
 use super::items::Run;
 use super::operation::{FIELDS_MAX, JsonStep, check_kind};
 use super::place::{self, Place, PlaceName};
@@ -27,8 +27,8 @@ pub(super) struct DocumentEdit<'a> {
     pub(super) folds: u64,
     /// Number of fields that updates have changed.
     pub(super) updated: usize,
-    /// The reach of the removals of the present operation.
-    pub(super) reach: Reach,
+    /// The scope of the removals of the present operation.
+    pub(super) scope: RemovalScope,
     pub(super) context: Option<&'a Context>,
     pub(super) stamp: Stamp,
     /// Number of runs that were added, which tells their ids apart.
@@ -189,7 +189,7 @@ impl DocumentEdit<'_> {
             return Err(Refusal::ArrayTooLong.into());
         }
         self.folds += 1;
-        self.document.remove(&array.path, Reach::All);
+        self.document.remove(&array.path, RemovalScope::All);
         self.store(array, value)
     }
 
@@ -208,7 +208,7 @@ impl DocumentEdit<'_> {
     }
 
     pub(super) fn remove_item(&mut self, array: &Place, position: usize) -> Result<(), Failure> {
-        let context = self.context.filter(|_| self.reach == Reach::Context);
+        let context = self.context.filter(|_| self.scope == RemovalScope::Context);
         let known = self.document.items(array)?;
         if context.zip(known.run(position).dot).is_some_and(|(context, dot)| !context.covers(dot)) {
             // The client has not seen this item.
@@ -219,15 +219,15 @@ impl DocumentEdit<'_> {
         let emptied: Option<(Path, Vec<Path>)> = known.remove(position).map(paths_of);
         self.document.count_search(moved / MOVED_ITEMS_PER_BYTE)?;
         self.changed += 1;
-        self.document.remove(&item, Reach::All);
+        self.document.remove(&item, RemovalScope::All);
         let Some((push, marks)) = emptied else { return self.mark(item) };
         // The push goes with its last item, so that an array that serves as a queue does not grow.
-        marks.iter().chain([&push]).for_each(|path| self.document.remove(path, Reach::All));
+        marks.iter().chain([&push]).for_each(|path| self.document.remove(path, RemovalScope::All));
         self.imply(array, Json::array([]))
     }
 
     pub(super) fn remove_member(&mut self, at: &Place) -> Result<(), Failure> {
-        self.document.remove(&at.path, self.reach);
+        self.document.remove(&at.path, self.scope);
         if at.text.is_some() { self.mark(at.path.clone()) } else { Ok(()) }
     }
 
@@ -240,7 +240,7 @@ impl DocumentEdit<'_> {
     }
 
     pub(super) fn replace(&mut self, at: &Place, value: Json) -> Result<(), Failure> {
-        self.document.remove(&at.path, self.reach);
+        self.document.remove(&at.path, self.scope);
         self.store(at, value)
     }
 

@@ -6,7 +6,7 @@ use crate::http::answer::{Answer, ApiError, JSON, KEY_TYPE, not_modified, with_b
 use crate::http::consistency;
 use crate::http::exchange::Exchange;
 use crate::http::json_value::JsonValue;
-use crate::http::names::{self, pointer, pointer_name, pointer_text};
+use crate::http::names::{self, pointer_name, pointer_text, read_pointer};
 use crate::http::parameters::{LIMIT_USUAL, Parameters, invalid};
 use crate::saved::elements;
 use crate::service::Service;
@@ -161,7 +161,7 @@ pub(in crate::http) fn read_request(
     if parameters.is_empty() {
         return Ok(ReadRequest::whole(kv.named));
     }
-    let path = parameters.text("path")?.map(|text| pointer(&text)).transpose();
+    let path = parameters.text("path")?.map(|text| read_pointer(&text)).transpose();
     let path = path.map_err(|error| invalid(format!("invalid `path`: {error}")))?.unwrap_or_default();
     let contains = parameters.text("contains")?;
     let prefix = parameters.text("member_prefix")?;

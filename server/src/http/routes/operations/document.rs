@@ -12,12 +12,17 @@ use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::Json;
 use serde_json::value::RawValue;
 
-/// True if an operation shows that its request is for a document.
-pub(super) fn is_named_by(op: &JsonOperation<'_>) -> bool {
+/// True if an operation shows that its request is for a document. `named` is the request's type.
+pub(super) fn is_named_by(op: &JsonOperation<'_>, named: Option<Type>) -> bool {
     let is_decimal = || op.by.is_some_and(|by| has_fraction_or_exponent(by.get()));
     let names_type = || op.leaf_type.as_deref().is_some_and(|name| matches!(key_type(name), Ok(Type::Json)));
-    // No field of a map has an index, or an empty name.
-    let has_such_step = || op.path.iter().flatten().any(|step| step.is_index || step.text.is_empty());
+    // No field of a map has an index. Without the type, an empty name may be a mistake.
+    let has_such_step = || {
+        op.path
+            .iter()
+            .flatten()
+            .any(|step| step.is_index || step.text.is_empty() && named == Some(Type::Json))
+    };
     matches!(&op.op[..], "merge" | "update")
         || op.leaf_type.is_none() && matches!(&op.op[..], "set" | "remove" | "increment") && has_such_step()
         || op.path.is_some() && (op.op == "push" || names_type() || op.leaf_type.is_none() && is_decimal())

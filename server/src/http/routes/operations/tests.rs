@@ -164,7 +164,7 @@ fn a_path_has_limits() {
     assert!(
         parse(increment(&deep(32)).as_bytes()).is_ok() && parse(increment(&long(4096)).as_bytes()).is_ok()
     );
-    for path in ["[]", "null", "\"a\"", "[1]", "[\"\"]", &deep(33), &long(4097), &both] {
+    for path in ["[]", "null", "\"a\"", "[1.5]", "[\"\"]", &deep(33), &long(4097), &both] {
         assert_eq!(code(&increment(path)), Code::BodyInvalid, "{path:.40}");
     }
     for body in [
