@@ -91,9 +91,9 @@ fn no_update_of_a_cart_is_lost_while_regions_are_cut_off() -> Result<()> {
         // The calls go on while the regions exchange what they have missed.
         let (alone, is_cut) = (phase / 2 % REGIONS.len(), phase % 2 == 0);
         if is_cut {
-            cluster.cut_off(alone)?
+            cluster.cut_off(alone)?;
         } else {
-            cluster.heal(alone)?
+            cluster.heal(alone)?;
         }
         let end = Instant::now() + phase_time;
         let mut sides = [BTreeSet::new(), BTreeSet::new()];

@@ -283,7 +283,7 @@ fn heavy_an_array_at_its_limits_is_stored_anew_if_it_has_edits() {
         edit(lab, 0, &format!("insert . {} {number}", number / 2));
         right.insert(number / 2, number);
     }
-    assert!(lab.read(0, "d", None) == json!(right).to_string() && folds(lab) > 0);
+    assert!(serde_json::from_str::<Vec<usize>>(&lab.read(0, "d", None)).unwrap() == right && folds(lab) > 0);
 }
 
 fn any_value(rng: &mut ChaCha8Rng, depth: u8) -> Value {

@@ -130,7 +130,7 @@ async fn an_update_writes_only_its_changes_and_begins_again_after_a_conflict() {
     let cart = client.bucket("b").json("cart");
     let stored = || node.get("/v1/kv/b/cart").unwrap().text();
     let post = |body: &str| {
-        assert_eq!(node.request("POST", "/v1/kv/b/cart", &[], body.as_bytes()).unwrap().status, 200)
+        assert_eq!(node.request("POST", "/v1/kv/b/cart", &[], body.as_bytes()).unwrap().status, 200);
     };
     assert_eq!(cart.update(|_| {}).await.unwrap(), None);
     let expiring = cart.ttl(Duration::from_secs(600));

@@ -120,7 +120,7 @@ impl Document<'_> {
             // Members come before pushes, and those before increments.
             match (kind, row.kind_above(names)) {
                 (None | Some(JsonKind::Number), found @ Some(_)) | (_, found @ Some(JsonKind::Object)) => {
-                    kind = found
+                    kind = found;
                 }
                 _ => {}
             }
