@@ -1,7 +1,7 @@
 // Nodes for the tests of the JavaScript package, from the binary in MERIDIAN_BIN.
 
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
@@ -36,6 +36,12 @@ export class Nodes {
     for await (const line of createInterface(dev.stdout)) {
       if (line !== "ready") continue;
       this.#nodes = JSON.parse(readFileSync(`${this.directory}/dev/endpoints.json`)).nodes;
+      // A new node counts for a level only after it has heard from all others.
+      const check = ["cluster", "status", "--check", "--endpoint", this.#nodes[0].http];
+      const end = performance.now() + PATIENCE;
+      while (spawnSync(BINARY, check, this.#options).status !== 0) {
+        assert(performance.now() < end, "the cluster is not healthy");
+      }
       return this.#nodes.map((node) => node.http);
     }
     assert.fail("meridian dev has ended");

@@ -8,6 +8,7 @@ import socket
 import ssl
 import subprocess
 import threading
+import time
 from contextlib import ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import takewhile
@@ -49,6 +50,11 @@ class Nodes(ExitStack):
         dev = self.spawn([BINARY, *words.split()], stdout=subprocess.PIPE, text=True)
         assert "ready\n" in dev.stdout, "meridian dev has ended"
         self.nodes = json.loads((self.directory / "dev/endpoints.json").read_text())["nodes"]
+        # A new node counts for a level only after it has heard from all others.
+        check = [BINARY, "cluster", "status", "--check", "--endpoint", self.nodes[0]["http"]]
+        end = time.monotonic() + PATIENCE
+        while subprocess.run(check, env=self.environment, capture_output=True).returncode:
+            assert time.monotonic() < end, "the cluster is not healthy"
         return [node["http"] for node in self.nodes]
 
     def start(self, command, endpoint):
