@@ -9,6 +9,7 @@ use meridian_core::types::{Refusal, Write};
 use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::Json;
 use meridian_tests::lab::{Lab, config, write_of};
+use rand::seq::SliceRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
@@ -67,7 +68,7 @@ fn folds(lab: &Lab) -> usize {
 }
 
 /// The member `a` before, the edits of one node, the later ones of another, and `a` after.
-const PAIRS: [[&str; 4]; 23] = [
+const PAIRS: [[&str; 4]; 29] = [
     ["[1,2]", "set a/0 8", "set a/1 9", "[8,9]"],
     ["[1,2]", "set a/0 8", "set a/0 9", "[9,2]"],
     ["[1,2]", "remove a/0", "set a/1 9", "[9]"],
@@ -89,6 +90,12 @@ const PAIRS: [[&str; 4]; 23] = [
     ["[T]", "set a/0/q 5", "remove a/0/q", r#"[{"q":5,"s":"tea"}]"#],
     ["[T]", "remove a/0/q", r#"merge a/0 {"n":2}"#, r#"[{"n":2,"s":"tea"}]"#],
     ["[1,2]", "insert a 1 8", "insert a 0 9", "[9,1,8,2]"],
+    ["[T,J]", "update a [T,J] [J,T]", "update a [T,J] [J,T]", "[J,T]"],
+    ["[1,2,3]", "update a [1,2,3] [3,1,2]", "remove a/2", "[1,2]"],
+    ["[1,2,3]", "update a [1,2,3] [3,1,2]", "add a/2 5", "[8,1,2]"],
+    ["[1,2,3]", "update a [1,2,3] [3,1,2]; set a/0 7", "set a/0 9", "[7,9,2]"],
+    ["[1,2,3]", "update a [1,2,3] [2,3,1]; push a 4", "insert a 2 5", "[2,5,3,1,4]"],
+    ["[1,2,3]", "update a [1,2,3] [3,1,2]", "set a [7]", "[7]"],
     ["[T]", "remove a", "set a/0/q 5", "-"],
     [r#"{"x":[1]}"#, "remove a", "remove a/x/0", "-"],
 ];
@@ -199,6 +206,15 @@ fn an_update_writes_only_what_differs_and_only_where_nothing_has_changed() {
 }
 
 #[test]
+fn an_update_adds_no_item_whose_id_has_come_since_its_read() {
+    let lab = &mut with(1, "[]");
+    edit(lab, 0, "update . [] [T]; add 0/q 1");
+    assert_eq!(refusal(lab, 0, "update . [] [T]", None), Refusal::PlaceChanged);
+    edit(lab, 0, "update . [] [J,1]; update . [] [1]; update . [J] [J,J]");
+    lab.reads("d", [&format!(r#"[{{"q":2,"s":"tea"}},{JAM},1,1,{JAM}]"#)]);
+}
+
+#[test]
 fn an_edit_of_one_item_in_a_thousand_sends_under_300_bytes() {
     let item = |n: usize, q: u8| format!(r#"{{"q":{q},"s":"item-{n}"}}"#);
     let cart = |q| {
@@ -268,7 +284,7 @@ fn heavy_an_array_at_its_limits_is_stored_anew_if_it_has_edits() {
     edit(lab, 0, "set 0 2");
     assert_eq!((rows(lab), folds(lab)), (10_001, 0));
     edit(lab, 0, "push . 3");
-    assert_eq!((rows(lab), folds(lab)), (1, 1));
+    assert_eq!((rows(lab), folds(lab)), (2, 1), "the push outlasts a concurrent fold");
     lab.reads("d", [&format!("[2,{}0,3]", "1,".repeat(9_999))]);
 
     let push = format!(r#"push . "{}""#, "x".repeat(100_000));
@@ -276,6 +292,14 @@ fn heavy_an_array_at_its_limits_is_stored_anew_if_it_has_edits() {
     assert_eq!(refusal(lab, 0, &push, None), Refusal::ArrayTooLong);
     edit(lab, 0, "remove -1");
     edit(lab, 0, &push);
+
+    let objects = |order: &mut dyn Iterator<Item = usize>| {
+        order.map(|s| json!({"s": s})).collect::<Value>().to_string()
+    };
+    let (forwards, backwards) = (objects(&mut (0..10_000)), objects(&mut (0..10_000).rev()));
+    let lab = &mut with(1, &forwards);
+    edit(lab, 0, &format!("update . {forwards} {backwards}"));
+    assert!(lab.read(0, "d", None) == backwards && folds(lab) == 0);
 
     let lab = &mut with(1, "[0,1]");
     let mut right = vec![0, 1];
@@ -352,7 +376,13 @@ fn any_edits_read_at_their_node_as_on_plain_json_and_all_nodes_agree() {
             let mut new = old.clone();
             let lines =
                 Vec::from_iter((0..rng.random_range(1..4)).map(|_| change(rng, &mut new, "."))).join(";");
-            let lines = if rng.random_ratio(1, 3) { format!("update . {old} {new}") } else { lines };
+            let is_update = rng.random_ratio(1, 3);
+            if is_update && let Some(items) = new["a"].as_array() {
+                let mut items = items.clone();
+                items.shuffle(rng);
+                new["a"] = items.into();
+            }
+            let lines = if is_update { format!("update . {old} {new}") } else { lines };
             let reply = lab.ask(at, "d", write_of(edits(&lines), None, None));
             assert!(matches!(reply, Reply::Written { .. }), "seed {seed}: {lines} on {old}: {reply:?}");
             assert_eq!(read(lab, at), new, "seed {seed}: {lines} on {old}");

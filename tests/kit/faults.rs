@@ -26,7 +26,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 114] = [
+pub const FAULTS: [(&str, Fault); 115] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -133,6 +133,7 @@ pub const FAULTS: [(&str, Fault); 114] = [
     ("update-without-check", Fault::Engine(Bug::UpdateWithoutCheck)),
     ("update-adds-difference", Fault::Engine(Bug::UpdateAddsDifference)),
     ("paired-by-position", Fault::Engine(Bug::PairedByPosition)),
+    ("move-copies-item", Fault::Engine(Bug::MoveCopiesItem)),
     ("hint-kept-outside", Fault::Engine(Bug::HintKeptOutside)),
     ("unknown-held-by-all", Fault::Engine(Bug::UnknownHeldByAll)),
     ("born-everywhere", Fault::Engine(Bug::BornEverywhere)),
@@ -238,6 +239,7 @@ impl Fault {
                     | Bug::UpdateWithoutCheck
                     | Bug::UpdateAddsDifference
                     | Bug::PairedByPosition
+                    | Bug::MoveCopiesItem
             )
         )
     }

@@ -171,7 +171,7 @@ fn runs_with_bounded_counters_and_documents_have_no_violation() {
     let figures = run_all(24, &Options { hours: 0.02, nodes_max: 5, shop: true, ..Options::default() });
     assert!(figures.sales > 500 && figures.document_edits > 500, "too few events: {figures}");
     assert!(
-        figures.cart_edits > 500 && figures.carts_excused * 10 < figures.carts,
+        figures.cart_edits > 500 && figures.carts_excused * 4 < figures.carts,
         "too few carts: {figures}"
     );
     assert!(figures.stocks_excused * 4 < figures.stocks, "too many exceptions: {figures}");

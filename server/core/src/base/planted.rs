@@ -215,6 +215,8 @@ pub enum Bug {
     UpdateAddsDifference,
     /// Documents: an update pairs the items of arrays of one length by their positions.
     PairedByPosition,
+    /// Documents: an update removes an item that has moved, and inserts a copy.
+    MoveCopiesItem,
     /// Placements: a node outside keeps a write for holders that it cannot reach.
     HintKeptOutside,
     /// Placements: every data node holds the shards of a placement that its map lacks.

@@ -143,7 +143,7 @@ pub enum Refusal {
     #[error("a bounded counter takes no {0}")]
     BoundedTakesNo(&'static str),
     /// The value for a document is not JSON.
-    #[error(transparent)]
+    #[error("{0}: a document takes only JSON. For other values, use another key with ?type=register")]
     NotJson(#[from] JsonError),
     /// A path leads through a value that has no such member or item, and can get none.
     #[error(

@@ -242,7 +242,9 @@ fn key_write(op: &JsonOperation<'_>) -> Result<Write, ApiError> {
 fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
     let names = op.path.as_deref().unwrap_or_default();
     if names.iter().any(|step| step.is_index) {
-        return Err(invalid("only a json has arrays: the name of a map's field must be a string"));
+        return Err(invalid(
+            "only a json has indexes, and changes its arrays with `update`, `set`, `remove`, `increment` and `push`",
+        ));
     }
     let path = Path::new(names.iter().map(|step| field(&step.text)).collect::<Result<_, _>>()?)?;
     let named = op.leaf_type.as_deref().map(key_type).transpose()?;
@@ -252,7 +254,7 @@ fn field_write(op: &JsonOperation<'_>) -> Result<FieldWrite, ApiError> {
         || named.is_some_and(Type::is_flat)
     {
         return Err(invalid(
-            "a sorted set, list, stream, distinct or bounded cannot be a field of a map: give it a key of its own",
+            "a sorted set, list, stream, distinct or bounded cannot be a field of a map: give it a key of its own. In a json, use `update`, `remove` or `push`",
         ));
     }
     if op.op == "remove" && op.members.is_none() {

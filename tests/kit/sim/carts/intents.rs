@@ -6,6 +6,7 @@ use meridian_core::types::document::{JsonAction, JsonOp, JsonStep, JsonUpdate};
 use meridian_core::value::decimal::Decimal;
 use meridian_core::value::json::Json;
 use rand::RngExt;
+use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -21,7 +22,12 @@ pub(super) struct CartIntent {
 impl CartIntent {
     /// Draws a write with a number below 26, which makes its values unique. `read` is what a client
     /// has read earlier, at any node.
-    pub(super) fn draw(rng: &mut ChaCha8Rng, number: u64, read: Option<&(Value, Context)>) -> CartIntent {
+    pub(super) fn draw(
+        rng: &mut ChaCha8Rng,
+        number: u64,
+        read: Option<&(Value, Context)>,
+        may_move: bool,
+    ) -> CartIntent {
         let (unique, amount, index) = (10 * (number + 1), 1 << (2 * number), rng.random_range(0..4));
         let in_item = |name: &str| vec!["items".into(), step(index), name.into()];
         let add = JsonAction::Increment(Decimal::of_whole(amount.into()));
@@ -31,7 +37,9 @@ impl CartIntent {
                 let items = Value::from_iter(skus.iter().map(|sku| item(*sku)));
                 (vec!["items".into()], JsonAction::Set(text(&items)), vec![CartChange::Replace(skus)])
             }
-            (1..7, Some((from, _))) if from["items"].is_array() => return update(rng, from, unique, amount),
+            (1..7, Some((from, _))) if from["items"].is_array() => {
+                return update(rng, from, (unique, amount), may_move);
+            }
             (7..10, Some((from, context))) => {
                 let patch =
                     ["credit", "log"].into_iter().filter_map(|name| Some((name, from.get(name)?.clone())));
@@ -88,8 +96,8 @@ impl CartIntent {
     }
 }
 
-/// Draws an update with one or two changes.
-fn update(rng: &mut ChaCha8Rng, from: &Value, unique: u64, amount: u64) -> CartIntent {
+/// Draws an update with one or two changes. It may also give the items another order.
+fn update(rng: &mut ChaCha8Rng, from: &Value, (unique, amount): (u64, u64), may_move: bool) -> CartIntent {
     let (mut to, mut changes) = (from.clone(), Vec::new());
     // An addition comes last, so that no change is of the new item.
     for kind in BTreeSet::<u8>::from([rng.random_range(0..5), rng.random_range(0..8)]) {
@@ -115,6 +123,9 @@ fn update(rng: &mut ChaCha8Rng, from: &Value, unique: u64, amount: u64) -> CartI
             }
             _ => {}
         }
+    }
+    if may_move && rng.random() {
+        to["items"].as_array_mut().expect("the cart has items").shuffle(rng);
     }
     let update = JsonUpdate { from: Some(text(from)), to: Some(text(&to)), id: "sku".into() };
     let op = JsonOp { path: Vec::new(), action: JsonAction::Update(update.into()) };

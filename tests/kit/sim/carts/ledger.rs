@@ -33,6 +33,8 @@ pub(super) struct CartLedger {
     pub(super) edits: Vec<CartEdit>,
     /// True if edits may be missing: the cart expires, or was edited before the version switch.
     pub(super) may_lack: bool,
+    /// True if clients give the items another order.
+    pub(super) has_moves: bool,
     /// The pairs of items that some client has seen in this order.
     order: BTreeSet<(u64, u64)>,
 }
@@ -61,7 +63,7 @@ impl CartLedger {
         if !right.is_empty() && (!cart["items"].is_array() || !right.contains(&shown)) {
             return Err(format!("its items must be one of {right:?}"));
         }
-        self.note_order(&skus)
+        if self.has_moves { Ok(()) } else { self.note_order(&skus) }
     }
 
     /// Records the order of some items. Fails if two of them were in the other order before.

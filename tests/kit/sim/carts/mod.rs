@@ -79,6 +79,7 @@ impl Simulation {
         if self.carts.0.last().is_none_or(|cart| cart.writes == WRITES) {
             let mut cart = Cart::default();
             cart.ledger.may_lack = expires(self.carts.0.len());
+            cart.ledger.has_moves = self.rng.carts.random_ratio(1, 3);
             self.carts.0.push(cart);
         }
         let number = self.carts.0.len().saturating_sub(1 + usize::from(self.rng.carts.random_ratio(1, 8)));
@@ -115,7 +116,7 @@ impl Simulation {
             return Some((None, cart.pinned.get(rng.random_range(0..cart.pinned.len().max(1)))?.clone()));
         }
         let read = cart.reads.iter().rev().nth(rng.random_range(0..4));
-        let intent = CartIntent::draw(rng, cart.writes, read);
+        let intent = CartIntent::draw(rng, cart.writes, read, cart.ledger.has_moves);
         cart.writes += 1;
         let mut write = WriteRequest::of(Write::Json(vec![intent.op.clone()]));
         (write.named, write.context) = (Some(Type::Json), intent.context.clone());

@@ -118,6 +118,13 @@ pub(super) fn pairs(old: &[&str], new: &[&str], id: &str) -> Vec<(usize, usize)>
     (0..before).zip(0..).chain(middle).chain(end).collect()
 }
 
+/// Returns a value that is equal for items that are equal, or have the same member `id`. Its first
+/// part is true if the item has that member.
+pub(super) fn identity(text: &str, id: &str) -> (bool, u128) {
+    let own = Json::part(text).members().and_then(|mut members| members.remove(id));
+    (own.is_some(), digest(own.as_ref().map_or(text, Json::as_str), Numbers::Exact))
+}
+
 impl ItemDigests {
     fn of(text: &str, id: &str) -> ItemDigests {
         let exact = |value: &Json| digest(value.as_str(), Numbers::Exact);
@@ -147,7 +154,7 @@ impl ItemDigests {
         }
     }
 
-    /// Returns a value that is equal for items with the score [`SAME`].
+    /// Like [`identity`]. It is equal for items with the score [`SAME`].
     fn identity(&self) -> (bool, u128) {
         (self.id.is_some(), self.id.unwrap_or(self.whole))
     }

@@ -137,10 +137,22 @@ impl DocumentEdit<'_> {
                     return Err(Refusal::ArrayTooLong.into());
                 }
             }
-            if must_fold {
-                self.fold(&Place::of(array), before.bytes.max(ARRAY_BYTES_MAX))?;
+            let bytes_max = before.bytes.max(ARRAY_BYTES_MAX);
+            if must_fold && !growth.needs_switch && !growth.is_unfit {
+                self.fold_before_pushes(&Place::of(array), bytes_max.saturating_sub(growth.size.bytes))?;
+            } else if must_fold {
+                self.fold(&Place::of(array), bytes_max)?;
             }
         }
+        Ok(())
+    }
+
+    /// Folds an array without the pushes of this write, so that they outlast a concurrent fold.
+    fn fold_before_pushes(&mut self, array: &Place, bytes_max: usize) -> Result<(), Failure> {
+        let is_push = |path: &Path, _: &mut _| array.path.leads_to(path) && *path != array.path;
+        let pushes = Vec::from_iter(self.document.changes.registers.extract_if(.., is_push));
+        self.fold(array, bytes_max)?;
+        self.document.changes.registers.extend(pushes);
         Ok(())
     }
 

@@ -3,8 +3,9 @@
 use super::place::{self, Place};
 use crate::base::id::Dot;
 use crate::base::path::Path;
-use crate::value::item_id::{ItemId, StepTag};
+use crate::value::item_id::ItemId;
 use crate::value::json::Json;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
@@ -32,6 +33,8 @@ pub(super) struct ArrayItem {
 pub(super) struct ArrayItems {
     runs: Vec<Run>,
     order: Vec<ArrayItem>,
+    /// The ids by which the moved items sort.
+    moved: BTreeMap<ArrayItem, ItemId>,
 }
 
 impl Run {
@@ -48,26 +51,22 @@ impl Run {
         Run { id, dot: None, is_push: true, text, shown: ends.len(), ends }
     }
 
-    /// Iterates over the paths of the places that the items of the run may have.
+    /// Iterates over the paths of the places and moves that the items of the run may have.
     pub(super) fn item_paths(&self, array: &Path) -> impl Iterator<Item = Path> {
-        (0..self.ends.len() as u32).map(|index| place::item(array, &self.id, index))
+        let paths = |index| [place::item(array, &self.id, index), place::moved(array, &self.id, index)];
+        (0..self.ends.len() as u32).flat_map(paths)
     }
 }
 
 impl ArrayItems {
-    /// Orders the items of some runs by their ids.
+    /// Takes the items of some runs. [`ArrayItems::arrange`] gives them their order.
     pub(super) fn new(mut runs: Vec<Run>) -> ArrayItems {
         runs.sort_by(|one, other| one.id.cmp(&other.id));
         let items_of = |(run, ends): (usize, usize)| {
             (0..ends as u32).map(move |index| ArrayItem { run: run as u32, index })
         };
-        let mut order: Vec<ArrayItem> =
-            runs.iter().map(|run| run.ends.len()).enumerate().flat_map(items_of).collect();
-        // Only a run whose id continues that of another one lies between the items of that one.
-        if runs.windows(2).any(|pair| pair[1].id.as_bytes().starts_with(pair[0].id.as_bytes())) {
-            order.sort_by(|one, other| compare(&runs, *one, *other));
-        }
-        ArrayItems { runs, order }
+        let order = runs.iter().map(|run| run.ends.len()).enumerate().flat_map(items_of).collect();
+        ArrayItems { runs, order, moved: BTreeMap::new() }
     }
 
     /// Returns the item that a place names, if its run is shown. No run may have been added.
@@ -76,12 +75,33 @@ impl ArrayItems {
         ((index as usize) < self.runs[run].ends.len()).then_some(ArrayItem { run: run as u32, index })
     }
 
-    /// Leaves out the items that have a mark. `marked` is ascending.
-    pub(super) fn hide(&mut self, marked: &[ArrayItem]) {
-        if !marked.is_empty() {
-            self.order.retain(|item| marked.binary_search(item).is_err());
-            marked.iter().for_each(|item| self.runs[item.run as usize].shown -= 1);
+    /// Leaves out the items that have a mark, and sorts the others. `marked` is ascending.
+    pub(super) fn arrange(&mut self, marked: &[ArrayItem], moved: BTreeMap<ArrayItem, ItemId>) {
+        let mut order = core::mem::take(&mut self.order);
+        order.retain(|item| marked.binary_search(item).is_err());
+        marked.iter().for_each(|item| self.runs[item.run as usize].shown -= 1);
+        self.moved = moved;
+        // Only a run whose id continues that of another one lies between the items of that one.
+        let is_nested = |pair: &[Run]| pair[1].id.as_bytes().starts_with(pair[0].id.as_bytes());
+        if !self.moved.is_empty() || self.runs.windows(2).any(is_nested) {
+            order.sort_by(|one, other| self.compare(*one, *other));
         }
+        self.order = order;
+    }
+
+    fn compare(&self, one: ArrayItem, other: ArrayItem) -> Ordering {
+        let is_moved = |item| self.moved.contains_key(&item);
+        if one.run == other.run && !is_moved(one) && !is_moved(other) {
+            return one.index.cmp(&other.index);
+        }
+        self.id_parts(one).cmp(self.id_parts(other))
+    }
+
+    /// Iterates over the bytes of the id by which an item sorts.
+    fn id_parts(&self, item: ArrayItem) -> impl Iterator<Item = u8> {
+        let moved = self.moved.get(&item);
+        let implied = moved.is_none().then(|| self.runs[item.run as usize].id.item_bytes(item.index));
+        moved.into_iter().flat_map(ItemId::as_bytes).copied().chain(implied.into_iter().flatten())
     }
 
     pub(super) fn order(&self) -> &[ArrayItem] {
@@ -115,17 +135,20 @@ impl ArrayItems {
         &self.runs[self.order[position].run as usize]
     }
 
-    /// Returns the highest id of a push.
-    pub(super) fn last_push(&self) -> Option<&ItemId> {
-        self.runs.iter().filter(|run| run.is_push).map(|run| &run.id).max()
+    /// Returns the path of the move of the item at a position.
+    pub(super) fn move_path(&self, array: &Path, position: usize) -> Path {
+        place::moved(array, &self.run(position).id, self.order[position].index)
     }
 
-    /// Returns the id for a run before the item at a position; `None` if it would be too long.
-    pub(super) fn id_before(&self, position: usize, tag: StepTag) -> Option<ItemId> {
-        let id = |position: usize| self.run(position).id.item_bytes(self.order[position].index).collect();
-        let (low, high): (Vec<u8>, Vec<u8>) =
-            (position.checked_sub(1).map(id).unwrap_or_default(), id(position));
-        ItemId::between(&low, &high, tag)
+    /// Returns the highest id of a push or a move.
+    pub(super) fn last_id(&self) -> Option<&ItemId> {
+        self.runs.iter().filter(|run| run.is_push).map(|run| &run.id).chain(self.moved.values()).max()
+    }
+
+    /// Returns the ids of the items before and at a position. That of a missing item is empty.
+    pub(super) fn ids_around(&self, position: usize) -> [Vec<u8>; 2] {
+        let id = |position: Option<usize>| Some(self.id_parts(*self.order.get(position?)?).collect());
+        [id(position.checked_sub(1)), id(Some(position))].map(Option::unwrap_or_default)
     }
 
     /// Adds a run whose items begin at a position.
@@ -143,10 +166,12 @@ impl ArrayItems {
     }
 }
 
-fn compare(runs: &[Run], one: ArrayItem, other: ArrayItem) -> Ordering {
-    if one.run == other.run {
-        return one.index.cmp(&other.index);
-    }
-    let id = |item: ArrayItem| runs[item.run as usize].id.item_bytes(item.index);
-    id(one).cmp(id(other))
+/// Returns the value of a move's register.
+pub(super) fn move_value(id: &ItemId) -> Json {
+    Json::part(&alloc::format!("\"{id}\""))
+}
+
+/// Returns the id in a move's register.
+pub(super) fn moved_id(value: &Json) -> Option<ItemId> {
+    ItemId::parse(value.as_str().trim_matches('"'))
 }

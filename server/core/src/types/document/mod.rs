@@ -6,6 +6,7 @@
 //!   item is named by its run and its index there.
 //! - An edit of an item is a place under that name, which a read lays over the text of the run. It
 //!   counts only while the run is shown.
+//! - A moved item keeps its name, and a register beside it has the id by which it sorts.
 //! - A removal in an array leaves a *mark*: a register without a value. On a member it only hides
 //!   the text. On an item it also beats concurrent edits, because half an item is useless.
 //! - The latest register of a place decides its kind. If a removal has taken the register, the
@@ -18,6 +19,7 @@ mod tree;
 mod draft;
 mod read;
 mod compare;
+mod plan;
 mod effects;
 mod write;
 mod update;

@@ -11,7 +11,9 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The first byte in the name of an item. No text has it, so items sort after members.
+/// The first byte in the name of a move. No text has it or a higher one, so members sort first.
+const MOVED: u8 = 0xfd;
+/// The first byte in the name of an item.
 const ITEM: u8 = 0xfe;
 /// The first byte in the name of a push.
 const PUSHED: u8 = 0xff;
@@ -30,6 +32,8 @@ pub(super) enum PlaceName<'a> {
     Member,
     /// The id of a run, and an index in it.
     Item(&'a [u8], u32),
+    /// The same for the register with the id by which the item sorts since it was moved.
+    Move(&'a [u8], u32),
     /// The id of a push.
     Push(&'a [u8]),
 }
@@ -74,18 +78,20 @@ impl PlaceName<'_> {
         match name.as_bytes() {
             [PUSHED, id @ ..] => PlaceName::Push(id),
             [ITEM, run @ .., a, b, c, d] => PlaceName::Item(run, u32::from_be_bytes([*a, *b, *c, *d])),
+            [MOVED, run @ .., a, b, c, d] => PlaceName::Move(run, u32::from_be_bytes([*a, *b, *c, *d])),
             _ => PlaceName::Member,
         }
     }
 }
 
-/// Returns a name that sorts after all members, and before all items and pushes.
+/// Returns a name that sorts after all members, and before all other places.
 pub(super) fn after_members() -> Field {
-    Field::from_bytes(&[ITEM]).expect("the name is short")
+    Field::from_bytes(&[MOVED]).expect("the name is short")
 }
 
+/// True for the name of an item's place, or of its move.
 pub(super) fn is_item(name: &Field) -> bool {
-    matches!(PlaceName::of(name), PlaceName::Item(..))
+    matches!(PlaceName::of(name), PlaceName::Item(..) | PlaceName::Move(..))
 }
 
 /// True for the path of a push, of an item, or of a place in an item.
@@ -111,11 +117,16 @@ pub(super) fn item(array: &Path, run: &ItemId, index: u32) -> Path {
     array.below(&[&[ITEM], run.as_bytes(), &index.to_be_bytes()].concat())
 }
 
+pub(super) fn moved(array: &Path, run: &ItemId, index: u32) -> Path {
+    array.below(&[&[MOVED], run.as_bytes(), &index.to_be_bytes()].concat())
+}
+
 /// Returns the names of members, and the ids of pushes and items, that lead to a row.
 pub fn steps_of(place: &Path) -> Vec<String> {
     let id = |name| match PlaceName::of(name) {
         PlaceName::Member => None,
         PlaceName::Item(run, index) => ItemId::from_bytes(run).map(|run| format!("{run}.{index}")),
+        PlaceName::Move(run, index) => ItemId::from_bytes(run).map(|run| format!("{run}.{index}.move")),
         PlaceName::Push(id) => ItemId::from_bytes(id).map(|id| format!("{id}")),
     };
     place.fields().iter().skip(1).map(|name| id(name).unwrap_or_else(|| text(name))).collect()

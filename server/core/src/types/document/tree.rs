@@ -1,6 +1,6 @@
 //! The value that the rows at and below a place add up to.
 
-use super::items::{ArrayItem, ArrayItems, Run};
+use super::items::{ArrayItem, ArrayItems, Run, moved_id};
 use super::place::{self, PlaceName};
 use crate::base::id::Dot;
 use crate::base::path::Field;
@@ -32,7 +32,7 @@ pub(super) enum PlaceRow {
 pub(super) struct PlaceTree {
     register: PlaceRegister,
     increments: Option<Decimal>,
-    /// The members, and after them the items and the pushes.
+    /// The members, and after them the moves, items and pushes.
     below: BTreeMap<Field, PlaceTree>,
 }
 
@@ -178,18 +178,24 @@ impl PlaceTree {
                     let push = ItemId::from_bytes(id).zip(tree.register.value);
                     runs.extend(push.map(|(id, (dot, text))| Run::push(id, dot, text)));
                 }
-                PlaceName::Item(..) => places.push((name, tree)),
+                PlaceName::Item(..) | PlaceName::Move(..) => places.push((name, tree)),
                 PlaceName::Member => {}
             }
         }
         let mut items = ArrayItems::new(runs);
-        let of_item = |(name, tree): (Field, PlaceTree)| match PlaceName::of(&name) {
-            PlaceName::Item(run, index) => Some((items.named(run, index)?, tree)),
-            _ => None,
-        };
-        let edits: BTreeMap<ArrayItem, PlaceTree> = places.into_iter().filter_map(of_item).collect();
+        let (mut edits, mut moved) = (BTreeMap::new(), BTreeMap::new());
+        for (name, tree) in places {
+            match PlaceName::of(&name) {
+                PlaceName::Item(run, index) => edits.extend(items.named(run, index).map(|item| (item, tree))),
+                PlaceName::Move(run, index) => {
+                    let id = tree.register.value.and_then(|(_, value)| moved_id(&value));
+                    moved.extend(items.named(run, index).zip(id));
+                }
+                PlaceName::Push(_) | PlaceName::Member => unreachable!("they are not of an item"),
+            }
+        }
         let marked = edits.iter().filter(|(_, tree)| tree.register.is_marked).map(|(item, _)| *item);
-        items.hide(&Vec::from_iter(marked));
+        items.arrange(&Vec::from_iter(marked), moved);
         (items, edits)
     }
 }

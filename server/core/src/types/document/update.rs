@@ -3,26 +3,21 @@
 //! Each place that changes must still have the value that the client has read. So an update never
 //! overwrites an increment or an edit that this node has and the client has not seen.
 
-use super::compare::{self, Numbers, digest};
-use super::draft::ROW_BYTES;
+use super::compare::{Numbers, digest};
+use super::draft::{NewRegister, ROW_BYTES};
+use super::items::move_value;
 use super::operation::{FIELDS_MAX, JsonStep, JsonUpdate};
-use super::place::Place;
+use super::place::{self, Place};
+use super::plan::{ArrayPlan, ChangedItem, Gap, GapEntry};
 use super::write::DocumentEdit;
 use crate::base::planted::Bug;
+use crate::causal::cell::VALUE_BYTES_MAX;
 use crate::types::{Failure, Refusal};
 use crate::value::decimal::Decimal;
+use crate::value::item_id::ItemId;
 use crate::value::json::{Json, JsonKind};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-
-/// The change at one item of `from`.
-#[derive(Default)]
-struct ItemChange<'a> {
-    /// The new items before it.
-    inserted: &'a [&'a str],
-    /// Its new value; `None` if it is removed.
-    to: Option<&'a str>,
-}
 
 impl DocumentEdit<'_> {
     pub(super) fn update(&mut self, path: &[JsonStep], update: &JsonUpdate) -> Result<(), Failure> {
@@ -94,52 +89,72 @@ impl DocumentEdit<'_> {
         let count = [from, to, &now].iter().filter_map(|array| array.item_count()).sum::<usize>();
         self.document.count_search(count * ROW_BYTES / 2)?;
         let [old, new, now] = [from, to, &now].map(|array| Vec::from_iter(array.items()));
-        let pairs = if self.document.planted.has(Bug::PairedByPosition) && old.len() == new.len() {
-            (0..old.len()).zip(0..).collect()
-        } else {
-            compare::pairs(&old, &new, id)
-        };
-        let mut changes: BTreeMap<usize, ItemChange<'_>> = BTreeMap::new();
-        let (mut old_from, mut new_from) = (0, 0);
-        for (old_at, new_at) in pairs {
-            changes.extend((old_from..old_at).map(|removed| (removed, ItemChange::default())));
-            let (from, to) = (old[old_at], new[new_at]);
-            if new_from < new_at || from != to && digest(from, Numbers::Exact) != digest(to, Numbers::Exact) {
-                changes.insert(old_at, ItemChange { inserted: &new[new_from..new_at], to: Some(to) });
-            }
-            (old_from, new_from) = (old_at + 1, new_at + 1);
+        let mut plan = ArrayPlan::between(&old, &new, id, self.document.planted);
+        self.count_fields(plan.removed.len() + plan.gaps.iter().map(|gap| gap.entries.len()).sum::<usize>())?;
+        if !self.document.planted.has(Bug::UpdateWithoutCheck) || now.len() < old.len() {
+            plan.locate(&old, &now, id)?;
         }
-        changes.extend((old_from..old.len()).map(|removed| (removed, ItemChange::default())));
-        self.count_fields(changes.values().filter(|it| it.to.is_none() || !it.inserted.is_empty()).count())?;
-        let mut located = if self.document.planted.has(Bug::UpdateWithoutCheck) {
-            changes.keys().filter(|at| **at < now.len()).map(|at| (*at, *at)).collect()
-        } else {
-            locate(&old, &now, changes.keys().copied())?
-        };
-        self.add_items(at, usize::MAX, &new[new_from..])?;
-        // From the back, so that no change moves an item that has yet to be changed.
-        located.sort_unstable();
-        for (position, old_at) in located.into_iter().rev() {
-            let ItemChange { inserted, to } = changes[&old_at];
-            let (from, to) = (Json::part(old[old_at]), to.map(Json::part));
-            if to.is_none() {
-                self.remove_item(at, position)?;
-            } else if !self.is_same(Some(&from), to.as_ref())? {
-                let item = self.document.item(at, position)?;
-                self.update_place(&item, Some(&from), to.as_ref(), id)?;
-            }
-            self.add_items(at, position, inserted)?;
+        self.fill_gaps(at, &plan.gaps)?;
+        for ChangedItem { position, from, to } in plan.changed {
+            let item = self.document.item(at, position)?;
+            self.update_place(&item, Some(&Json::part(from)), Some(&Json::part(to)), id)?;
+        }
+        // From the back, so that no removal moves an item that has yet to be removed.
+        plan.removed.sort_unstable();
+        plan.removed.iter().rev().try_for_each(|position| self.remove_item(at, *position))?;
+        // Until here, the items have kept their positions.
+        self.document.arrays.remove(&at.path);
+        Ok(())
+    }
+
+    /// Stores the new and the moved items. The positions of the array's items stay as they are.
+    fn fill_gaps(&mut self, array: &Place, gaps: &[Gap<'_>]) -> Result<(), Failure> {
+        let mut ids = self.choose_ids(array, gaps)?;
+        if ids.is_none() {
+            // As for an insertion, the items of a base have short ids.
+            self.fold(array, VALUE_BYTES_MAX)?;
+            ids = self.choose_ids(array, gaps)?;
+        }
+        for (entry, id) in gaps.iter().flat_map(|gap| &gap.entries).zip(ids.ok_or(Refusal::NoItemId)?) {
+            let (path, value, count) = match entry {
+                GapEntry::New(items) => {
+                    let run = Json::array(items.iter().map(|item| Json::part(item)));
+                    array.check_nesting(&run)?;
+                    (place::push(&array.path, &id), run, items.len())
+                }
+                GapEntry::Moved(position) => {
+                    (self.document.items(array)?.move_path(&array.path, *position), move_value(&id), 1)
+                }
+            };
+            self.changed += count as u64;
+            self.put(path, NewRegister::Value(value))?;
         }
         Ok(())
     }
 
-    fn add_items(&mut self, array: &Place, position: usize, items: &[&str]) -> Result<(), Failure> {
-        if items.is_empty() {
-            return Ok(());
+    /// Returns an id for each entry of some gaps; `None` if one would be too long.
+    fn choose_ids(&mut self, array: &Place, gaps: &[Gap<'_>]) -> Result<Option<Vec<ItemId>>, Failure> {
+        let mut last = self.document.items(array)?.last_id().cloned();
+        let mut ids = Vec::new();
+        for Gap { before, entries } in gaps {
+            let [mut low, high] = self.document.items(array)?.ids_around(before.unwrap_or(usize::MAX));
+            for entry in entries {
+                let id = match before {
+                    Some(_) => ItemId::between(&low, &high, self.next_tag()),
+                    None => {
+                        last = Some(self.id_after(last.as_ref())?);
+                        last.clone()
+                    }
+                };
+                let Some(id) = id else { return Ok(None) };
+                low = match entry {
+                    GapEntry::New(items) => id.item_bytes(items.len() as u32 - 1).collect(),
+                    GapEntry::Moved(_) => id.as_bytes().into(),
+                };
+                ids.push(id);
+            }
         }
-        self.count_fields(usize::from(position == usize::MAX))?;
-        self.changed += items.len() as u64;
-        self.insert(array, position, Json::array(items.iter().map(|item| Json::part(item))))
+        Ok(Some(ids))
     }
 
     /// True if two values are equal as exact decimals, so that unchanged digits stay in the store.
@@ -167,33 +182,4 @@ impl DocumentEdit<'_> {
         self.updated += fields;
         if self.updated > FIELDS_MAX { Err(Refusal::TooManyFields) } else { Ok(()) }
     }
-}
-
-/// Finds some items of `old` in `now`. Returns the position of each there, and in `old`.
-///
-/// An item is found by its whole value: the second of three equal items is the second of exactly
-/// three.
-fn locate(
-    old: &[&str],
-    now: &[&str],
-    wanted: impl Iterator<Item = usize>,
-) -> Result<Vec<(usize, usize)>, Refusal> {
-    let wanted = Vec::from_iter(wanted.map(|at| (at, digest(old[at], Numbers::Double))));
-    if old == now {
-        return Ok(wanted.into_iter().map(|(at, _)| (at, at)).collect());
-    }
-    let mut equals: BTreeMap<u128, [Vec<usize>; 2]> =
-        wanted.iter().map(|(_, value)| (*value, Default::default())).collect();
-    for (side, items) in [old, now].into_iter().enumerate().filter(|_| !wanted.is_empty()) {
-        for (at, item) in items.iter().enumerate() {
-            if let Some(positions) = equals.get_mut(&digest(item, Numbers::Double)) {
-                positions[side].push(at);
-            }
-        }
-    }
-    let find = |(at, value): (usize, u128)| match &equals[&value] {
-        [old, now] if old.len() == now.len() => Ok((now[old.partition_point(|other| *other < at)], at)),
-        _ => Err(Refusal::PlaceChanged),
-    };
-    wanted.into_iter().map(find).collect()
 }

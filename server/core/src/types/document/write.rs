@@ -1,9 +1,10 @@
 //! The changes of single places: setting, removing, adding and inserting.
 
 use super::draft::{ArraySize, Document, NewRegister, RemovalScope};
-use super::items::Run;
+use super::items::{Run, moved_id};
 use super::operation::{FIELDS_MAX, JsonStep, check_kind};
 use super::place::{self, Place, PlaceName};
+use super::tree::PlaceRow;
 use crate::base::path::Path;
 use crate::base::planted::Bug;
 use crate::causal::cell::VALUE_BYTES_MAX;
@@ -31,7 +32,7 @@ pub(super) struct DocumentEdit<'a> {
     pub(super) scope: RemovalScope,
     pub(super) context: Option<&'a Context>,
     pub(super) stamp: Stamp,
-    /// Number of runs that were added, which tells their ids apart.
+    /// Number of runs and moves so far, which tells their ids apart.
     pub(super) runs: u16,
 }
 
@@ -144,22 +145,32 @@ impl DocumentEdit<'_> {
     pub(super) fn push(&mut self, array: &Place, items: Json) -> Result<(), Failure> {
         check_kind(self.document.kind_at(array)?, JsonKind::Array)?;
         let last = match self.document.arrays.get(&array.path) {
-            Some(known) => known.last_push().cloned(),
-            None => self.read_last_push(&array.path)?,
+            Some(known) => known.last_id().cloned(),
+            None => self.read_last_id(&array.path)?,
         };
-        let number = ItemId::push_number(last.as_ref().map(ItemId::as_bytes), End::Back, self.stamp.hlc);
-        let id = ItemId::pushed(number.ok_or(Refusal::NoItemId)?, self.next_tag());
+        let id = self.id_after(last.as_ref())?;
         self.add_run(array, id, items, usize::MAX)
     }
 
-    /// Returns the highest id of an array's pushes, without looking for its items.
-    fn read_last_push(&mut self, array: &Path) -> Result<Option<ItemId>, Failure> {
+    /// Returns a new id at the end of an array that has no higher one than `last`.
+    pub(super) fn id_after(&mut self, last: Option<&ItemId>) -> Result<ItemId, Refusal> {
+        let number = ItemId::push_number(last.map(ItemId::as_bytes), End::Back, self.stamp.hlc);
+        Ok(ItemId::pushed(number.ok_or(Refusal::NoItemId)?, self.next_tag()))
+    }
+
+    /// Returns the highest id of an array's pushes and moves, without looking for its items.
+    fn read_last_id(&mut self, array: &Path) -> Result<Option<ItemId>, Failure> {
         let (mut size, mut last) = (ArraySize::default(), None);
         self.document.visit(array, &mut |names, row| {
             size.add(names, row.bytes());
-            if let Some(PlaceName::Push(id)) = names.first().map(PlaceName::of) {
-                last = last.take().max(ItemId::from_bytes(id));
-            }
+            let id = match (names.first().map(PlaceName::of), row) {
+                (Some(PlaceName::Push(id)), _) => ItemId::from_bytes(id),
+                (Some(PlaceName::Move(..)), PlaceRow::Register(register)) => {
+                    register.value.and_then(|(_, value)| moved_id(&value))
+                }
+                _ => None,
+            };
+            last = last.take().max(id);
             ControlFlow::Continue(())
         })?;
         self.document.sizes.entry(array.clone()).or_insert(size);
@@ -169,12 +180,11 @@ impl DocumentEdit<'_> {
     /// Puts the items of an array before the item at a position, or after the last one.
     pub(super) fn insert(&mut self, array: &Place, position: usize, items: Json) -> Result<(), Failure> {
         check_kind(Some(self.document.kind_at(array)?.ok_or(Refusal::NoPlace)?), JsonKind::Array)?;
-        let tag = self.next_tag();
-        let known = self.document.items(array)?;
-        if position >= known.order().len() {
+        let [low, high] = self.document.items(array)?.ids_around(position);
+        if high.is_empty() {
             return self.push(array, items);
         }
-        if let Some(id) = known.id_before(position, tag) {
+        if let Some(id) = ItemId::between(&low, &high, self.next_tag()) {
             return self.add_run(array, id, items, position);
         }
         // Many insertions at one place have made the ids long. The items of a base have short ones.
@@ -193,7 +203,7 @@ impl DocumentEdit<'_> {
         self.store(array, value)
     }
 
-    fn next_tag(&mut self) -> StepTag {
+    pub(super) fn next_tag(&mut self) -> StepTag {
         self.runs += 1;
         StepTag::new(self.stamp.dot, self.runs - 1, End::Back)
     }
@@ -215,11 +225,13 @@ impl DocumentEdit<'_> {
             return Ok(());
         }
         let (item, moved) = (known.place(&array.path, position).path, known.order().len() - position);
+        let its_move = known.move_path(&array.path, position);
         let paths_of = |run: &Run| (place::push(&array.path, &run.id), run.item_paths(&array.path).collect());
         let emptied: Option<(Path, Vec<Path>)> = known.remove(position).map(paths_of);
         self.document.count_search(moved / MOVED_ITEMS_PER_BYTE)?;
         self.changed += 1;
         self.document.remove(&item, RemovalScope::All);
+        self.document.remove(&its_move, RemovalScope::All);
         let Some((push, marks)) = emptied else { return self.mark(item) };
         // The push goes with its last item, so that an array that serves as a queue does not grow.
         marks.iter().chain([&push]).for_each(|path| self.document.remove(path, RemovalScope::All));
@@ -256,7 +268,7 @@ impl DocumentEdit<'_> {
         members.into_iter().try_for_each(|(name, value)| self.store(&at.member(&name, None)?, value))
     }
 
-    fn put(&mut self, at: Path, register: NewRegister) -> Result<(), Failure> {
+    pub(super) fn put(&mut self, at: Path, register: NewRegister) -> Result<(), Failure> {
         let bytes = register.as_str().len();
         if bytes > VALUE_BYTES_MAX {
             return Err(Refusal::ValueTooLarge.into());
