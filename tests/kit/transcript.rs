@@ -1,7 +1,7 @@
 //! A fixed series of requests of every kind. The answers must be the same at every node, whichever
 //! nodes hold the keys and whichever release they run.
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use meridian_harness::NodeProcess;
 use meridian_harness::http::{Answer, Client};
 use serde_json::{Value as Json, json};
@@ -111,6 +111,11 @@ impl Transcript {
             while let Some(token) = text_of(&text, name) {
                 text = text.replace(&format!("\"{token}\""), "…");
             }
+        }
+        // The advice for another type is newer than the previous release.
+        while let Some((before, advice)) = text.split_once(" this operation: ") {
+            let end = advice.find('"').context("a detail ends")?;
+            text = format!("{before} this operation{}", &advice[end..]);
         }
         let compared = COMPARED.map(|name| answer.header(name));
         let present = PRESENT.map(|name| answer.header(name).map(|_| name));
