@@ -3,7 +3,7 @@
 use super::draft::{ArraySize, Document, DocumentRoom, RemovalScope};
 use super::effects::effects;
 use super::operation::{JsonAction, JsonOp, JsonStep};
-use super::place::{self, Place, PlaceName};
+use super::place::{self, PlaceName, TreePlace};
 use super::write::DocumentEdit;
 use crate::base::path::Path;
 use crate::base::planted::{Bug, Planted};
@@ -139,16 +139,16 @@ impl DocumentEdit<'_> {
             }
             let bytes_max = before.bytes.max(ARRAY_BYTES_MAX);
             if must_fold && !growth.needs_switch && !growth.is_unfit {
-                self.fold_before_pushes(&Place::of(array), bytes_max.saturating_sub(growth.size.bytes))?;
+                self.fold_before_pushes(&TreePlace::of(array), bytes_max.saturating_sub(growth.size.bytes))?;
             } else if must_fold {
-                self.fold(&Place::of(array), bytes_max)?;
+                self.fold(&TreePlace::of(array), bytes_max)?;
             }
         }
         Ok(())
     }
 
     /// Folds an array without the pushes of this write, so that they outlast a concurrent fold.
-    fn fold_before_pushes(&mut self, array: &Place, bytes_max: usize) -> Result<(), Failure> {
+    fn fold_before_pushes(&mut self, array: &TreePlace, bytes_max: usize) -> Result<(), Failure> {
         let is_push = |path: &Path, _: &mut _| array.path.leads_to(path) && *path != array.path;
         let pushes = Vec::from_iter(self.document.changes.registers.extract_if(.., is_push));
         self.fold(array, bytes_max)?;

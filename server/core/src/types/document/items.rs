@@ -1,6 +1,6 @@
 //! The items of an array: their runs, their ids and their order.
 
-use super::place::{self, Place};
+use super::place::{self, TreePlace};
 use crate::base::id::Dot;
 use crate::base::path::Path;
 use crate::value::item_id::ItemId;
@@ -124,10 +124,10 @@ impl ArrayItems {
     }
 
     /// Returns the place of the item at a position.
-    pub(super) fn place(&self, array: &Path, position: usize) -> Place {
+    pub(super) fn place(&self, array: &Path, position: usize) -> TreePlace {
         let item = self.order[position];
         let path = place::item(array, &self.run(position).id, item.index);
-        Place { path, text: Some(Json::part(self.text(item))) }
+        TreePlace { path, text: Some(Json::part(self.text(item))) }
     }
 
     /// Returns the run of the item at a position.

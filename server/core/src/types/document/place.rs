@@ -20,7 +20,7 @@ const PUSHED: u8 = 0xff;
 
 /// A place, with the part of a run's text that lies there.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct TreePlace {
     pub(super) path: Path,
     /// The value of the place unless it has a register. It is `None` outside of arrays.
     pub(super) text: Option<Json>,
@@ -38,14 +38,14 @@ pub(super) enum PlaceName<'a> {
     Push(&'a [u8]),
 }
 
-impl Place {
-    pub(super) fn root() -> Place {
-        Place::of(PathKind::Json.element(Field::from_bytes(b"").expect("the name is short")))
+impl TreePlace {
+    pub(super) fn root() -> TreePlace {
+        TreePlace::of(PathKind::Json.element(Field::from_bytes(b"").expect("the name is short")))
     }
 
     /// Returns a place that has no text.
-    pub(super) fn of(path: Path) -> Place {
-        Place { path, text: None }
+    pub(super) fn of(path: Path) -> TreePlace {
+        TreePlace { path, text: None }
     }
 
     pub(super) fn is_root(&self) -> bool {
@@ -57,10 +57,10 @@ impl Place {
     }
 
     /// Returns the place of a member, with its part of the text.
-    pub(super) fn member(&self, name: &str, text: Option<Json>) -> Result<Place, Refusal> {
+    pub(super) fn member(&self, name: &str, text: Option<Json>) -> Result<TreePlace, Refusal> {
         let path = self.path.below(name.as_bytes());
         if path.is_valid() || self.is_in_array() {
-            Ok(Place { path, text })
+            Ok(TreePlace { path, text })
         } else {
             Err(Refusal::DocumentTooDeep)
         }
@@ -105,8 +105,8 @@ pub(super) fn array_around(path: &Path) -> Option<Path> {
     Path::of_kind(PathKind::Json, path.fields()[..depth].into()).ok()
 }
 
-pub(super) fn of_members(names: &[String]) -> Result<Place, Refusal> {
-    names.iter().try_fold(Place::root(), |object, name| object.member(name, None))
+pub(super) fn of_members(names: &[String]) -> Result<TreePlace, Refusal> {
+    names.iter().try_fold(TreePlace::root(), |object, name| object.member(name, None))
 }
 
 pub(super) fn push(array: &Path, id: &ItemId) -> Path {
@@ -149,7 +149,7 @@ pub fn check_places(path: &[String], value: &Json) -> Result<(), Refusal> {
     check_below(&of_members(path)?, value)
 }
 
-fn check_below(place: &Place, value: &Json) -> Result<(), Refusal> {
+fn check_below(place: &TreePlace, value: &Json) -> Result<(), Refusal> {
     let Some(members) = value.members() else { return place.check_nesting(value) };
     members.iter().try_for_each(|(name, value)| check_below(&place.member(name, None)?, value))
 }

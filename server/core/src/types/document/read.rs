@@ -2,7 +2,7 @@
 
 use super::draft::{ArraySize, Document, ROW_BYTES};
 use super::items::ArrayItems;
-use super::place::{self, Place};
+use super::place::{self, TreePlace};
 use super::tree::PlaceTree;
 use crate::base::path::{Field, Path};
 use crate::store::rows::{self, FieldName};
@@ -84,8 +84,8 @@ impl Document<'_> {
     }
 
     /// Follows a path. The last step may name a member that does not exist.
-    fn find(&mut self, path: &[String]) -> Result<Option<Place>, Failure> {
-        let mut at = Place::root();
+    fn find(&mut self, path: &[String]) -> Result<Option<TreePlace>, Failure> {
+        let mut at = TreePlace::root();
         for step in path {
             let next = match self.kind_at(&at)? {
                 Some(JsonKind::Object) => at.member(step, self.text_members(&at)?.remove(step)).ok(),
@@ -102,7 +102,7 @@ impl Document<'_> {
     }
 
     /// Returns the kind of the value at a place; `None` if there is none.
-    pub(super) fn kind_at(&mut self, at: &Place) -> Result<Option<JsonKind>, Failure> {
+    pub(super) fn kind_at(&mut self, at: &TreePlace) -> Result<Option<JsonKind>, Failure> {
         if self.arrays.contains_key(&at.path) {
             return Ok(Some(JsonKind::Array));
         }
@@ -129,7 +129,7 @@ impl Document<'_> {
         Ok(kind)
     }
 
-    pub(super) fn value(&mut self, at: &Place) -> Result<Option<Json>, Failure> {
+    pub(super) fn value(&mut self, at: &TreePlace) -> Result<Option<Json>, Failure> {
         // The rows below a value without parts are hidden, and need not be read.
         if let Some((_, start)) = self.register(&at.path)?.over(at.text.clone())
             && matches!(start.kind(), JsonKind::String | JsonKind::Boolean | JsonKind::Null)
@@ -146,7 +146,7 @@ impl Document<'_> {
     }
 
     /// Returns the members that an object has in the text of a run.
-    pub(super) fn text_members(&mut self, object: &Place) -> Result<BTreeMap<String, Json>, Failure> {
+    pub(super) fn text_members(&mut self, object: &TreePlace) -> Result<BTreeMap<String, Json>, Failure> {
         if !object.is_in_array() {
             return Ok(BTreeMap::new());
         }
@@ -156,7 +156,7 @@ impl Document<'_> {
     }
 
     /// Returns the items of an array. It is read only the first time.
-    pub(super) fn items(&mut self, array: &Place) -> Result<&mut ArrayItems, Failure> {
+    pub(super) fn items(&mut self, array: &TreePlace) -> Result<&mut ArrayItems, Failure> {
         if !self.arrays.contains_key(&array.path) {
             let (mut tree, mut size) = (PlaceTree::default(), ArraySize::default());
             self.visit(&array.path, &mut |names, row| {
@@ -175,7 +175,7 @@ impl Document<'_> {
     }
 
     /// Returns the place of the item at a position.
-    pub(super) fn item(&mut self, array: &Place, position: usize) -> Result<Place, Failure> {
+    pub(super) fn item(&mut self, array: &TreePlace, position: usize) -> Result<TreePlace, Failure> {
         let item = self.items(array)?.place(&array.path, position);
         self.count_search(item.text.as_ref().map_or(0, |text| text.as_str().len()))?;
         Ok(item)

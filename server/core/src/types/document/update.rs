@@ -7,7 +7,7 @@ use super::compare::{Numbers, digest};
 use super::draft::{NewRegister, ROW_BYTES};
 use super::items::move_value;
 use super::operation::{FIELDS_MAX, JsonStep, JsonUpdate};
-use super::place::{self, Place};
+use super::place::{self, TreePlace};
 use super::plan::{ArrayPlan, ChangedItem, Gap, GapEntry};
 use super::write::DocumentEdit;
 use crate::base::planted::Bug;
@@ -36,7 +36,7 @@ impl DocumentEdit<'_> {
     /// Changes a place whose value differs between `from` and `to`.
     fn update_place(
         &mut self,
-        at: &Place,
+        at: &TreePlace,
         from: Option<&Json>,
         to: Option<&Json>,
         id: &str,
@@ -64,7 +64,7 @@ impl DocumentEdit<'_> {
         }
     }
 
-    fn update_object(&mut self, at: &Place, from: &Json, to: &Json, id: &str) -> Result<(), Failure> {
+    fn update_object(&mut self, at: &TreePlace, from: &Json, to: &Json, id: &str) -> Result<(), Failure> {
         match self.document.kind_at(at)? {
             Some(JsonKind::Object) => {}
             // A key that has only its head reads as `{}`.
@@ -83,7 +83,7 @@ impl DocumentEdit<'_> {
         Ok(())
     }
 
-    fn update_array(&mut self, at: &Place, from: &Json, to: &Json, id: &str) -> Result<(), Failure> {
+    fn update_array(&mut self, at: &TreePlace, from: &Json, to: &Json, id: &str) -> Result<(), Failure> {
         let now = self.document.value(at)?.filter(|now| now.kind() == JsonKind::Array);
         let now = now.ok_or(Refusal::PlaceChanged)?;
         let count = [from, to, &now].iter().filter_map(|array| array.item_count()).sum::<usize>();
@@ -108,7 +108,7 @@ impl DocumentEdit<'_> {
     }
 
     /// Stores the new and the moved items. The positions of the array's items stay as they are.
-    fn fill_gaps(&mut self, array: &Place, gaps: &[Gap<'_>]) -> Result<(), Failure> {
+    fn fill_gaps(&mut self, array: &TreePlace, gaps: &[Gap<'_>]) -> Result<(), Failure> {
         let mut ids = self.choose_ids(array, gaps)?;
         if ids.is_none() {
             // As for an insertion, the items of a base have short ids.
@@ -133,7 +133,7 @@ impl DocumentEdit<'_> {
     }
 
     /// Returns an id for each entry of some gaps; `None` if one would be too long.
-    fn choose_ids(&mut self, array: &Place, gaps: &[Gap<'_>]) -> Result<Option<Vec<ItemId>>, Failure> {
+    fn choose_ids(&mut self, array: &TreePlace, gaps: &[Gap<'_>]) -> Result<Option<Vec<ItemId>>, Failure> {
         let mut last = self.document.items(array)?.last_id().cloned();
         let mut ids = Vec::new();
         for Gap { before, entries } in gaps {
@@ -168,7 +168,7 @@ impl DocumentEdit<'_> {
     }
 
     /// Refuses the write unless a place has the value that the client has read.
-    fn expect(&mut self, at: &Place, from: Option<&Json>) -> Result<(), Failure> {
+    fn expect(&mut self, at: &TreePlace, from: Option<&Json>) -> Result<(), Failure> {
         let of = |value: &Json| digest(value.as_str(), Numbers::Double);
         let is_met = self.document.value(at)?.as_ref().map(of) == from.map(of);
         if is_met || self.document.planted.has(Bug::UpdateWithoutCheck) {

@@ -3,7 +3,7 @@
 use super::draft::{ArraySize, Document, NewRegister, RemovalScope};
 use super::items::{Run, moved_id};
 use super::operation::{FIELDS_MAX, JsonStep, check_kind};
-use super::place::{self, Place, PlaceName};
+use super::place::{self, PlaceName, TreePlace};
 use super::tree::PlaceRow;
 use crate::base::path::Path;
 use crate::base::planted::Bug;
@@ -38,8 +38,8 @@ pub(super) struct DocumentEdit<'a> {
 
 impl DocumentEdit<'_> {
     /// Follows a path, and implies the objects on it that are missing.
-    pub(super) fn reach(&mut self, path: &[JsonStep]) -> Result<Place, Failure> {
-        let mut at = Place::root();
+    pub(super) fn reach(&mut self, path: &[JsonStep]) -> Result<TreePlace, Failure> {
+        let mut at = TreePlace::root();
         for step in path {
             let kind = self.document.kind_at(&at)?;
             if matches!(kind, Some(JsonKind::Object) | None) && !step.is_index {
@@ -55,7 +55,7 @@ impl DocumentEdit<'_> {
 
     /// Removes the member or the item at a path, if there is one. A missing index is refused.
     pub(super) fn remove(&mut self, path: &[JsonStep]) -> Result<(), Failure> {
-        let mut at = Place::root();
+        let mut at = TreePlace::root();
         for (depth, step) in path.iter().enumerate() {
             let kind = self.document.kind_at(&at)?;
             if kind == Some(JsonKind::Object) && !step.is_index {
@@ -82,7 +82,7 @@ impl DocumentEdit<'_> {
     /// Returns the position of the item that a step names, if the place has an array with it.
     fn position(
         &mut self,
-        at: &Place,
+        at: &TreePlace,
         kind: Option<JsonKind>,
         step: &JsonStep,
     ) -> Result<Option<usize>, Failure> {
@@ -94,17 +94,17 @@ impl DocumentEdit<'_> {
     }
 
     /// Gives an object or array a register if it has none, so that it stays when it becomes empty.
-    pub(super) fn imply(&mut self, at: &Place, empty: Json) -> Result<(), Failure> {
+    pub(super) fn imply(&mut self, at: &TreePlace, empty: Json) -> Result<(), Failure> {
         if self.has_start(at)? { Ok(()) } else { self.put(at.path.clone(), NewRegister::Implied(empty)) }
     }
 
     /// True if a place has a value in its register or in the text.
-    fn has_start(&self, at: &Place) -> Result<bool, Failure> {
+    fn has_start(&self, at: &TreePlace) -> Result<bool, Failure> {
         let register = self.document.register(&at.path)?;
         Ok(register.value.is_some() || at.text.is_some() && !register.is_marked)
     }
 
-    pub(super) fn merge(&mut self, at: &Place, patch: Json) -> Result<(), Failure> {
+    pub(super) fn merge(&mut self, at: &TreePlace, patch: Json) -> Result<(), Failure> {
         let Some(members) = patch.members() else {
             let removes = patch.kind() == JsonKind::Null && !at.is_root();
             self.changed += u64::from(!removes || self.document.kind_at(at)?.is_some());
@@ -125,7 +125,7 @@ impl DocumentEdit<'_> {
             .try_for_each(|(name, value)| self.merge(&at.member(&name, texts.remove(&name))?, value))
     }
 
-    pub(super) fn increment(&mut self, at: &Place, amount: Decimal) -> Result<(), Failure> {
+    pub(super) fn increment(&mut self, at: &TreePlace, amount: Decimal) -> Result<(), Failure> {
         check_kind(self.document.kind_at(at)?, JsonKind::Number)?;
         let old = self.document.value(at)?;
         let text = old.as_ref().map_or(&b"0"[..], |old| old.as_str().as_bytes());
@@ -142,7 +142,7 @@ impl DocumentEdit<'_> {
     }
 
     /// Appends the items of an array to the array at a place, or to `[]`.
-    pub(super) fn push(&mut self, array: &Place, items: Json) -> Result<(), Failure> {
+    pub(super) fn push(&mut self, array: &TreePlace, items: Json) -> Result<(), Failure> {
         check_kind(self.document.kind_at(array)?, JsonKind::Array)?;
         let last = match self.document.arrays.get(&array.path) {
             Some(known) => known.last_id().cloned(),
@@ -178,7 +178,7 @@ impl DocumentEdit<'_> {
     }
 
     /// Puts the items of an array before the item at a position, or after the last one.
-    pub(super) fn insert(&mut self, array: &Place, position: usize, items: Json) -> Result<(), Failure> {
+    pub(super) fn insert(&mut self, array: &TreePlace, position: usize, items: Json) -> Result<(), Failure> {
         check_kind(Some(self.document.kind_at(array)?.ok_or(Refusal::NoPlace)?), JsonKind::Array)?;
         let [low, high] = self.document.items(array)?.ids_around(position);
         if high.is_empty() {
@@ -193,7 +193,7 @@ impl DocumentEdit<'_> {
     }
 
     /// Replaces an array and all rows in it by its value. Concurrent edits of its items are lost.
-    pub(super) fn fold(&mut self, array: &Place, bytes_max: usize) -> Result<(), Failure> {
+    pub(super) fn fold(&mut self, array: &TreePlace, bytes_max: usize) -> Result<(), Failure> {
         let value = self.document.value(array)?.expect("an array with a change has a value");
         if value.as_str().len() > bytes_max {
             return Err(Refusal::ArrayTooLong.into());
@@ -208,7 +208,13 @@ impl DocumentEdit<'_> {
         StepTag::new(self.stamp.dot, self.runs - 1, End::Back)
     }
 
-    fn add_run(&mut self, array: &Place, id: ItemId, items: Json, position: usize) -> Result<(), Failure> {
+    fn add_run(
+        &mut self,
+        array: &TreePlace,
+        id: ItemId,
+        items: Json,
+        position: usize,
+    ) -> Result<(), Failure> {
         array.check_nesting(&items)?;
         self.put(place::push(&array.path, &id), NewRegister::Value(items.clone()))?;
         let Some(known) = self.document.arrays.get_mut(&array.path) else { return Ok(()) };
@@ -217,7 +223,7 @@ impl DocumentEdit<'_> {
         Ok(self.document.count_search(moved / MOVED_ITEMS_PER_BYTE)?)
     }
 
-    pub(super) fn remove_item(&mut self, array: &Place, position: usize) -> Result<(), Failure> {
+    pub(super) fn remove_item(&mut self, array: &TreePlace, position: usize) -> Result<(), Failure> {
         let context = self.context.filter(|_| self.scope == RemovalScope::Context);
         let known = self.document.items(array)?;
         if context.zip(known.run(position).dot).is_some_and(|(context, dot)| !context.covers(dot)) {
@@ -238,7 +244,7 @@ impl DocumentEdit<'_> {
         self.imply(array, Json::array([]))
     }
 
-    pub(super) fn remove_member(&mut self, at: &Place) -> Result<(), Failure> {
+    pub(super) fn remove_member(&mut self, at: &TreePlace) -> Result<(), Failure> {
         self.document.remove(&at.path, self.scope);
         if at.text.is_some() { self.mark(at.path.clone()) } else { Ok(()) }
     }
@@ -251,13 +257,13 @@ impl DocumentEdit<'_> {
         }
     }
 
-    pub(super) fn replace(&mut self, at: &Place, value: Json) -> Result<(), Failure> {
+    pub(super) fn replace(&mut self, at: &TreePlace, value: Json) -> Result<(), Failure> {
         self.document.remove(&at.path, self.scope);
         self.store(at, value)
     }
 
     /// Stores a value at a place that has no register.
-    fn store(&mut self, at: &Place, value: Json) -> Result<(), Failure> {
+    fn store(&mut self, at: &TreePlace, value: Json) -> Result<(), Failure> {
         // Such an object cannot have places. It stays text, and its array becomes one value.
         let stays_text = at.is_in_array() && (!at.path.is_valid() || value.field_count() > FIELDS_MAX);
         let Some(members) = value.members().filter(|_| !stays_text) else {
