@@ -12,6 +12,7 @@ use meridian_core::cluster::coordinator::{BallotContent, ClusterCommand, Coordin
 use meridian_core::message::Message;
 use meridian_core::message::promise::PromiseContent;
 use meridian_core::message::publication::ChannelMessage;
+use meridian_core::message::queue_round::VotePurpose;
 use meridian_core::query::inspect::{FieldEntry, Finding, Inspection, Piece};
 use meridian_core::repair::{Leaves, RepairRefusal, RepairRequest, RepairResponse};
 use meridian_core::replica::delta_log::Rest;
@@ -30,7 +31,7 @@ const COMMAND_MUTATIONS: u64 = 3_000;
 
 /// For each encoded type, a target that decodes it. A type that is only a part of others has the
 /// target of one of these.
-const TYPES: [(&str, &str); 85] = [
+const TYPES: [(&str, &str); 91] = [
     ("PlacementName", "row-residence"),
     ("RepairResponse", "answer"),
     ("RepairRequest", "ask"),
@@ -111,6 +112,12 @@ const TYPES: [(&str, &str); 85] = [
     ("PromiseMessage", "message-promise"),
     ("Proposal", "message-coordinator"),
     ("RightsRequest", "message-rights"),
+    ("VoteMessage", "message-vote"),
+    ("VoteCluster", "message-vote"),
+    ("QueueRound", "message-vote"),
+    ("QueueRoundId", "message-vote"),
+    ("HomeTerm", "message-vote"),
+    ("StoredVote", "row-vote"),
     ("QueueRegion", "message-coordinator"),
     ("Header", "row-strong-header"),
     ("StoredAnswer", "row-strong"),
@@ -119,7 +126,7 @@ const TYPES: [(&str, &str); 85] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 44] = [
+const KINDS_OF_ROWS: [(&str, &str); 45] = [
     ("DOUBLE_KIND", "row-double"),
     ("ENTRY_KIND", "row-ranked"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
@@ -136,6 +143,7 @@ const KINDS_OF_ROWS: [(&str, &str); 44] = [
     ("JSON_SLOT_KIND", "row-ranked"),
     ("JSON_DOUBLE_KIND", "row-ranked"),
     ("META_SETTLED", "row-settled"),
+    ("META_VOTE", "row-vote"),
     ("META_RESIDENCE", "row-residence"),
     ("SKETCH_KIND", "row-ranked"),
     ("RANKED_SLOT_KIND", "row-ranked"),
@@ -249,6 +257,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
         CoordinatorMessage::Propose { command: ClusterCommand::CancelNamed(_), .. } => 21,
         CoordinatorMessage::Propose { command: ClusterCommand::DeleteNamed(_), .. } => 22,
         CoordinatorMessage::Propose { command: ClusterCommand::RemoveAll { .. }, .. } => 23,
+        CoordinatorMessage::Propose { command: ClusterCommand::QueueAliases(_), .. } => 24,
         CoordinatorMessage::Ballot(ballot) => match &ballot.content {
             BallotContent::AskVote { .. } => 7,
             BallotContent::Vote { .. } => 8,
@@ -260,7 +269,7 @@ fn the_samples_have_every_message_of_the_coordinator() {
             BallotContent::TakeOver { .. } => 16,
         },
     };
-    check_all(&samples::coordinator_messages(), of_coordinator, 24);
+    check_all(&samples::coordinator_messages(), of_coordinator, 25);
 }
 
 #[test]
@@ -302,8 +311,13 @@ fn the_samples_have_every_message() {
             PromiseContent::Want => 28,
         },
         Message::Rights(_) => 29,
+        Message::Vote(message) => match message.purpose {
+            VotePurpose::Ask { .. } => 30,
+            VotePurpose::Answer { .. } => 31,
+            VotePurpose::Applied => 32,
+        },
     };
-    check_all(&samples::messages(), message, 30);
+    check_all(&samples::messages(), message, 33);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Consumer groups: what their commands cost, and how the writes of two homes merge.
 
 use crate::commands::{self, measure};
-use crate::queue_homes::{pass, run, with_home};
+use crate::queue_homes::{pass, run, with_home, with_old_home};
 use meridian_harness::sized;
 use meridian_redis::job::Next;
 use meridian_tests::lab::Lab;
@@ -11,8 +11,7 @@ fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
 }
 
 /// Returns nodes whose stream has so many entries, all pending for `ada`.
-fn delivered(nodes: usize, count: usize) -> Lab {
-    let mut lab = with_home(nodes, None);
+fn delivered(mut lab: Lab, count: usize) -> Lab {
     say(&mut lab, 0, "XGROUP CREATE s g 0 MKSTREAM");
     for part in Vec::from_iter((1..=count).map(|n| format!("XADD s {n}-1 f v;"))).chunks(500) {
         say(&mut lab, 0, &(part.concat() + "XREADGROUP GROUP g ada STREAMS s >"));
@@ -32,7 +31,7 @@ fn heavy_commands_cost_little_more_with_many_pending_entries_and_a_large_trim_le
         "XACK s g 9-1",
     ];
     let size = sized(21_000, 1_000_000);
-    let mut labs = [100, size].map(|count| delivered(1, count));
+    let mut labs = [100, size].map(|count| delivered(with_home(1, None), count));
     for line in lines {
         let [few, many] = labs.each_mut().map(|lab| measure(lab, 0, &format!("SELECT 16; {line}")).1);
         assert!(few.iter().zip(many).all(|(few, many)| many <= 3 * few), "{line}: {few:?}, {many:?}");
@@ -51,8 +50,8 @@ fn heavy_commands_cost_little_more_with_many_pending_entries_and_a_large_trim_le
 }
 
 #[test]
-fn unanswered_writes_of_an_earlier_home_take_no_entry_from_its_consumer() {
-    let lab = &mut delivered(3, 2);
+fn before_the_switch_unanswered_writes_of_an_earlier_home_take_no_entry_from_its_consumer() {
+    let lab = &mut delivered(with_old_home(3), 2);
     say(lab, 0, "XGROUP CREATE s gone 0");
     pass(lab, 500, &[]);
     say(lab, 0, "XCLAIM s g old 0 1-1 2-1; XCLAIM s gone old 0 1-1 FORCE");

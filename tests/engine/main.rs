@@ -27,6 +27,7 @@ mod rehearsal;
 mod repair;
 mod replaced_disks;
 mod retries;
+mod rounds;
 mod scripts;
 mod sessions;
 mod simulated;

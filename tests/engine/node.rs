@@ -412,7 +412,7 @@ fn a_busy_shard_pushes_the_oldest_deltas_of_all_shards_out_of_the_log() {
         lab.tick_all(60_000);
         let log = lab.rows(N1, Space::Log);
         let count = |text| log.iter().filter(|(_, row)| String::from_utf8_lossy(row).contains(text)).count();
-        (["aaaa", "bbbb", "cccc"].map(count), lab.members[N1].node.log_bytes())
+        (["aaaa", "bbbb", "cccc"].map(count), lab.members[N1].node.gauges().log_bytes)
     };
     write("a", 60, 60);
     assert_eq!(write("b", 20, 20).0, [60, 20, 0]);

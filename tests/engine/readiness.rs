@@ -51,6 +51,7 @@ fn a_node_waits_until_it_can_support_a_home_or_a_candidate() {
             deltas: 0,
             is_home,
             lacks_room: false,
+            has_rounds: true,
         };
         let message =
             Message::Promise(PromiseMessage { shard: ShardId(0), request, content: PromiseContent::Ask });

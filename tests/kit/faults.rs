@@ -16,8 +16,6 @@ pub enum Fault {
     SyncErrorIgnored,
     /// In the shell: a watcher goes on after a repair as if it had been told of everything.
     FeedSkipsRepair,
-    /// In the shell: a key of a queue database lies in another shard than the others.
-    QueueInTwoShards,
     /// In the machines: the clocks of a queue database's holders differ by 8 s.
     ClocksApart,
     /// In a client: it takes another pin although an attempt may have been applied.
@@ -26,7 +24,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 115] = [
+pub const FAULTS: [(&str, Fault); 125] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -113,8 +111,18 @@ pub const FAULTS: [(&str, Fault); 115] = [
     ("home-confirms-alone", Fault::Engine(Bug::HomeConfirmsAlone)),
     ("unit-divided", Fault::Engine(Bug::UnitDivided)),
     ("promises-kept", Fault::Engine(Bug::PromisesKept)),
-    ("removal-held-back", Fault::Engine(Bug::RemovalHeldBack)),
-    ("queue-in-two-shards", Fault::QueueInTwoShards),
+    ("round-origin-reused", Fault::Engine(Bug::RoundOriginReused)),
+    ("round-in-memory", Fault::Engine(Bug::RoundInMemory)),
+    ("term-without-epoch", Fault::Engine(Bug::TermWithoutEpoch)),
+    ("base-ignored", Fault::Engine(Bug::BaseIgnored)),
+    ("round-not-repeated", Fault::Engine(Bug::RoundNotRepeated)),
+    ("replies-not-repeated", Fault::Engine(Bug::RepliesNotRepeated)),
+    ("no-opening-round", Fault::Engine(Bug::NoOpeningRound)),
+    ("vote-not-copied", Fault::Engine(Bug::VoteNotCopied)),
+    ("lost-vote-asks-at-once", Fault::Engine(Bug::LostVoteAsksAtOnce)),
+    ("read-during-round", Fault::Engine(Bug::ReadDuringRound)),
+    ("open-round-unread", Fault::Engine(Bug::OpenRoundUnread)),
+    ("old-home-supported", Fault::Engine(Bug::OldHomeSupported)),
     ("clocks-apart", Fault::ClocksApart),
     ("sale-checks-value", Fault::Engine(Bug::SaleChecksValue)),
     ("delete-without-rights", Fault::Engine(Bug::DeleteWithoutRights)),
@@ -211,9 +219,19 @@ impl Fault {
                     | Bug::OneMajorityInChange
                     | Bug::UnitDivided
                     | Bug::PromisesKept
-                    | Bug::RemovalHeldBack
-            ) | Fault::QueueInTwoShards
-                | Fault::ClocksApart
+                    | Bug::RoundOriginReused
+                    | Bug::RoundInMemory
+                    | Bug::TermWithoutEpoch
+                    | Bug::BaseIgnored
+                    | Bug::RoundNotRepeated
+                    | Bug::RepliesNotRepeated
+                    | Bug::NoOpeningRound
+                    | Bug::VoteNotCopied
+                    | Bug::LostVoteAsksAtOnce
+                    | Bug::ReadDuringRound
+                    | Bug::OpenRoundUnread
+                    | Bug::OldHomeSupported
+            ) | Fault::ClocksApart
         )
     }
 

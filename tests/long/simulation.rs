@@ -92,7 +92,7 @@ fn assert_noticed(bug: Fault, sound: &Options) {
     // Checkers that are not about queues may notice these first.
     let symptom = match bug {
         Fault::ClocksApart => "gives the lock",
-        Fault::QueueInTwoShards => "half a script",
+        Fault::Engine(Bug::UnitDivided) => "half a script",
         _ if bug.is_of_pins() => "the pinned write",
         _ => "",
     };

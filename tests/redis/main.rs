@@ -14,6 +14,7 @@ mod homes;
 mod import;
 mod input;
 mod large;
+mod linearizable;
 mod memory;
 mod merging;
 mod observed;

@@ -106,7 +106,7 @@ fn the_metrics_tell_the_mistakes_of_clients_from_the_failures_of_the_cluster() {
     expect(connection, "INFO keyspace");
     let failed = results(&cluster.nodes[1])[3];
     cluster.nodes[0].terminate().unwrap();
-    expect(connection, "GET k -> -TRYAGAIN…");
+    expect(connection, "GET k -> -LOADING…");
     assert_eq!(results(&cluster.nodes[1])[3], failed + 1);
     assert!(connection.say("INFO").contains("db0:keys=1,"), "INFO needs no home");
 }

@@ -141,7 +141,7 @@ fn a_lock_has_one_holder_through_a_cut_and_a_minority_is_told_to_try_again() {
     expect(&mut connections[one], "SET held second NX -> nil; SET free third NX -> nil");
     expect(
         &mut connections[old],
-        "SET free first NX -> -TRYAGAIN the queue database has no home…; SELECT 0; SET merges 1",
+        "SET free first NX -> -LOADING the queue database has no home…; SELECT 0; SET merges 1",
     );
     cluster.heal(old).unwrap();
     cluster.wait_converged().unwrap();
@@ -322,4 +322,127 @@ fn timed_a_node_is_ready_once_it_supports_homes_and_full_disks_refuse_producers(
     let put = || cluster.nodes[at].request("PUT", "/v1/kv/queue:16/k", &[], b"v").unwrap();
     wait_until(|| put().text().contains("disk_full"), || put().text());
     expect(connection, r#"XREADGROUP GROUP g c STREAMS s > -> [["s", [["1-1"…; XACK s g 1-1 -> 1"#);
+}
+
+#[test]
+fn the_number_0_can_mean_database_16() {
+    let scratch = Scratch::new("queue-alias");
+    let mut cluster = start(&scratch, &REGIONS);
+    cluster.wait_healthy().unwrap();
+    let queues = |cluster: &Cluster, options: &str| {
+        let command =
+            cluster.nodes[0].cli(&["cluster", "queues", "--yes", "--data-dir"]).arg(cluster.nodes[0].data());
+        let output = command.words(options).output().unwrap();
+        output.stdout + &output.stderr
+    };
+    let has = |text: String, expected: &str| assert!(text.contains(expected), "{text}");
+    let mut before = connect_all(&cluster);
+    has(before[1].say("XGROUP CREATE s g 0 MKSTREAM"), "meridian cluster queues --databases 0");
+    expect(&mut before[1], "SET k v");
+    has(queues(&cluster, "--databases 0"), "database 0 has keys");
+    has(queues(&cluster, "--databases 16"), "numbers from 0 to 15");
+    expect(&mut before[1], "DEL k");
+    cluster.nodes[2].kill().unwrap();
+    has(queues(&cluster, "--databases 0"), "n3 does not answer");
+    cluster.nodes[2].restart().unwrap();
+    cluster.wait_healthy().unwrap();
+    has(queues(&cluster, "--databases 0"), "0 means the queue database 16");
+    has(queues(&cluster, ""), r#""databases":[0]"#);
+    assert!(before[0].is_closed() && before[1].is_closed());
+    cluster.nodes[2].wait_status(|status| status["queues"]["databases"][0] == 0).unwrap();
+
+    let mut connections = connect_all(&cluster);
+    repeat_until(&mut connections[0], "XGROUP CREATE s g 0 MKSTREAM", "OK");
+    expect(
+        &mut connections[1],
+        "SET lock ada NX; SELECT 1; SET other 1; MULTI; SELECT 0; INCR n; EXEC -> [OK, 1]",
+    );
+    expect(
+        &mut connections[2],
+        r#"SET lock bob NX -> nil; SELECT 16; GET n -> "1"; RESET; COPY n m DB 0 -> 1"#,
+    );
+    assert_eq!(
+        connections[2]
+            .call(&["EVAL", "redis.call('SELECT', 0) return redis.call('INCR', 'm')", "0"])
+            .to_string(),
+        "2"
+    );
+    has(connections[0].say("INFO keyspace"), "db0:keys=4,");
+    expect(
+        &mut connections[0],
+        "MULTI; FLUSHALL; EXEC -> -ERR a command, MULTI or script cannot use a queue…",
+    );
+    let replies = connections[0]
+        .pipeline(&["SELECT 17", "SET stays 1", "FLUSHALL", "DBSIZE", "SELECT 0", "DBSIZE"])
+        .unwrap();
+    assert_eq!(Vec::from_iter(replies.iter().map(Frame::to_string)), ["OK", "OK", "OK", "1", "OK", "0"]);
+
+    expect(&mut connections[0], "SET k queued");
+    has(queues(&cluster, "--databases none"), "mean their own databases");
+    assert!(connections[0].is_closed());
+    expect(&mut connect_all(&cluster)[0], r#"GET k -> nil; SELECT 16; GET k -> "queued""#);
+}
+
+#[test]
+fn a_worker_at_a_node_without_a_home_gets_nil_in_time_and_takes_no_job_after_it_has_left() {
+    let scratch = Scratch::new("queue-left");
+    let cluster = start(&scratch, &REGIONS);
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    repeat_until(&mut connections[0], "LLEN jobs", "0");
+    let at = home(&cluster);
+    let away = (at + 1) % 3;
+    expect(&mut connections[at], "RPUSH jobs a b c");
+    cluster.cut_off(away).unwrap();
+    cluster.wait_alone(away).unwrap();
+    expect(
+        &mut connections[away],
+        "LLEN jobs -> -LOADING the queue database has no home…; BRPOP jobs 0.2 -> *nil",
+    );
+    let node = &cluster.nodes[away];
+    let clients = || node.metric("meridian_redis_connections").unwrap();
+    let before = clients();
+    for _ in 0..3 {
+        let mut worker = node.redis_client();
+        expect(&mut worker, "SELECT 16");
+        worker.send(&encode_line("BRPOP jobs 0")).unwrap();
+    }
+    wait_until(|| clients() <= before, || "the workers are still held".into());
+    connections[away].send(&encode_line("BRPOP jobs 0")).unwrap();
+    cluster.heal(away).unwrap();
+    assert_eq!(connections[away].receive().unwrap().to_string(), r#"["jobs", "c"]"#);
+    expect(&mut connections[at], "LLEN jobs -> 2");
+}
+
+#[test]
+fn a_reply_and_a_message_wait_for_their_round_and_the_reply_outlives_a_cut() {
+    let scratch = Scratch::new("queue-kept");
+    let cluster = start(&scratch, &REGIONS);
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    repeat_until(&mut connections[0], "LLEN jobs", "0");
+    let at = home(&cluster);
+    let mut subscriber = cluster.nodes[at].redis_client();
+    subscriber.ask("SUBSCRIBE news");
+    let pop = encode(&[
+        "EVAL",
+        "local job = redis.call('LPOP', 'jobs') redis.call('PUBLISH', 'news', job) return job",
+        "0",
+    ]);
+    expect(&mut connections[at], "RPUSH jobs a b");
+    connections[at].send(&pop).unwrap();
+    assert_eq!(connections[at].receive().unwrap().to_string(), r#""a""#);
+    assert_eq!(subscriber.receive().unwrap().to_string(), r#"["message", "news", "a"]"#);
+
+    // The others store the round when they go on, but the home has lost its role by then.
+    let others = [1, 2].map(|step| &cluster.nodes[(at + step) % 3]);
+    others.iter().for_each(|node| node.freeze().unwrap());
+    connections[at].send(&pop).unwrap();
+    cluster.nodes[at].wait_for_log("no longer the home of queue:16");
+    let stored = cluster.request(at, "GET", "/v1/kv/queue:16/jobs", "").unwrap();
+    assert_eq!(stored.status, 200, "the pop is applied without a majority: {}", stored.text());
+    others.iter().for_each(|node| node.go_on().unwrap());
+    // The round is dropped if the others choose a home without this node.
+    let got = connections[at].receive().is_ok_and(|reply| reply.to_string() == r#""b""#);
+    repeat_until(&mut connect(&cluster)[at], "LLEN jobs", if got { "0" } else { "1" });
 }

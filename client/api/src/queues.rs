@@ -19,4 +19,7 @@ pub struct QueueDatabases {
     pub changing: Option<String>,
     /// The names of the nodes that are homes, each with the numbers of its databases.
     pub homes: BTreeMap<String, Vec<u8>>,
+    /// The numbers from 0 to 15 that mean a queue database at the Redis port: N means 16 + N.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub databases: Vec<u8>,
 }

@@ -10,21 +10,27 @@ use meridian_api::queues::{QUEUES, QueueDatabases};
 pub(super) fn command() -> Command {
     let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     let level = "quorum (the default): a write needs a majority of all holders; region_quorum: only of those in the region";
+    let databases =
+        "Let these numbers, like 0 or 0,1, mean the queue databases 16, 17 and so on; none undoes it";
     Command::new("queues")
-        .about("Shows or sets the region and the level of the queue databases")
+        .about("Shows or sets the region, the level and the numbers of the queue databases")
         .arg(Arg::new("region").long("region").value_name("REGION").help("Region in which their homes should be"))
         .arg(switch("auto").help("Let the homes be in any region again, at quorum"))
         .group(ArgGroup::new("place").args(["region", "auto"]))
         .arg(Arg::new("level").long("level").value_name("LEVEL").requires("place").help(level))
         .arg(switch("force").requires("place").help("Give up a lost region, and the writes that only it has"))
+        .arg(Arg::new("databases").long("databases").value_name("NUMBERS").conflicts_with("place").help(databases))
         .after_help(
             "Examples:\n  meridian cluster queues\n  meridian cluster queues --region eu --level region_quorum\n  \
-             meridian cluster queues --auto",
+             meridian cluster queues --auto\n  meridian cluster queues --databases 0",
         )
 }
 
 /// Returns the path of the change; `None` if the command only shows the state.
 pub(super) fn change_path(matches: &ArgMatches) -> Option<String> {
+    if let Some(numbers) = one::<String>(matches, "databases") {
+        return Some(with_parameter(QUEUES, "databases", &numbers));
+    }
     let given =
         ["region", "level"].into_iter().filter_map(|name| Some((name, one::<String>(matches, name)?)));
     let path = with_parameter(QUEUES, "force", &flag(matches, "force").to_string());
@@ -43,6 +49,8 @@ pub(super) fn describe(queues: &QueueDatabases) -> String {
     lines.extend(queues.changing.iter().map(|region| {
         format!("  changing: until they are copied, they need a majority in {region} and one of all holders")
     }));
+    let meaning = |number: &u8| format!("  the number {number} means database {}", u16::from(*number) + 16);
+    lines.extend(queues.databases.iter().map(meaning));
     lines.extend(queues.homes.iter().map(|(node, databases)| {
         format!("  {node} is the home of {}", Vec::from_iter(databases.iter().map(u8::to_string)).join(", "))
     }));

@@ -12,6 +12,7 @@ use meridian_core::base::expiry::{ClusterTime, Lifetime};
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::{Bucket, DATABASES, DATABASES_ALL, Key};
 use meridian_core::causal::cell::Type;
+use meridian_core::cluster::coordinator::QueueAliases;
 use meridian_core::query::feed::FeedSource;
 use meridian_core::query::plain_key::{PlainKey, PlainType};
 use meridian_core::replica::write::{Write, WriteRequest, Written};
@@ -52,11 +53,18 @@ pub(crate) struct Budget {
     pub(crate) is_exceeded: bool,
     /// True if that limit was the one of bytes.
     pub(crate) lacks_bytes: bool,
+    /// True if the unit cannot move to a snapshot when it reads many rows.
+    pub(crate) is_of_write: bool,
 }
 
 impl Budget {
     pub(crate) fn new(rows: usize, bytes: usize) -> Budget {
-        Budget { rows, bytes, is_exceeded: false, lacks_bytes: false }
+        Budget { rows, bytes, is_exceeded: false, lacks_bytes: false, is_of_write: false }
+    }
+
+    /// True if rows that are only compared need not count, because a script's time bounds them.
+    pub(crate) fn is_timed(&self) -> bool {
+        self.is_of_write && lua::is_running()
     }
 
     /// Fails at once if work that is counted piece by piece would exceed the limit of rows.
@@ -103,6 +111,8 @@ pub(crate) struct Call<'a> {
     pub(crate) database: u8,
     /// The queue database of the unit, which may then use no other database.
     pub(crate) queue: Option<u8>,
+    /// The numbers that stand for queue databases.
+    pub(crate) aliases: QueueAliases,
     pub(crate) budget: Budget,
     pub(crate) script_time: ScriptTime,
     /// The channel and the payload of each message that is published if the writes are kept.
@@ -139,6 +149,7 @@ impl<'a> Call<'a> {
             shards,
             database: 0,
             queue: None,
+            aliases: QueueAliases::default(),
             budget,
             script_time,
             messages: Vec::new(),
@@ -162,6 +173,12 @@ impl<'a> Call<'a> {
     /// Checks that the unit may use a queue database, or with `None` the other databases.
     pub(crate) fn check_queue(&self, queue: Option<u8>) -> Result<(), Error> {
         if queue == self.queue { Ok(()) } else { Err(Error::CROSS_QUEUE) }
+    }
+
+    /// Checks that a MULTI or script may have a command. FLUSHALL also flushes the queue databases
+    /// that have aliases, and does that at their homes.
+    pub(crate) fn check_within_unit(&self, name: &str) -> Result<(), Error> {
+        if name == "flushall" && !self.aliases.is_empty() { Err(Error::CROSS_QUEUE) } else { Ok(()) }
     }
 
     /// Checks that the client may read a key, for a write that shows the old value.
@@ -281,10 +298,13 @@ impl<'a> Call<'a> {
         self.written.extend(last.map(|dot| (shard, dot)));
     }
 
-    /// Keeps the writes, and publishes the messages.
+    /// Keeps the writes, and publishes the messages. Those of a round stay until it is committed.
     pub(crate) fn keep(&mut self) {
         let Some(writer) = self.store.writer() else { return };
         writer.keep();
+        if writer.round().is_some() {
+            return;
+        }
         for (channel, payload) in self.messages.drain(..) {
             let nodes = self.audience.audience(&channel);
             writer.publish(channel, payload, nodes);
@@ -295,6 +315,7 @@ impl<'a> Call<'a> {
     pub(crate) fn undo(&mut self, written: usize) {
         self.store.writer().into_iter().for_each(Writer::undo);
         self.written.truncate(written);
+        self.messages.clear();
         self.has_written = false;
     }
 

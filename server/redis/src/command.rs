@@ -71,7 +71,7 @@ impl Command {
 
     /// Returns the queue database whose home must run the command. FLUSHALL leaves these databases
     /// alone, and any holder has their figures for INFO.
-    pub(crate) fn queue(&self) -> Option<u8> {
+    pub fn queue(&self) -> Option<u8> {
         call::queue(self.database).filter(|_| !matches!(self.spec.name, "flushall" | table::KEYSPACE))
     }
 
@@ -242,13 +242,14 @@ fn from_script(
     } else if !spec.has(Flag::InScript) {
         return Err(Error::of("ERR This Redis command is not allowed from script"));
     } else if spec.name == "select" {
-        *database = self::database(&words[1])?;
+        *database = call.aliases.resolve(self::database(&words[1])?);
         return Ok(Reply::OK);
     } else if spec.name == "wait" {
         return wait_arguments(&words).map(|_| Reply::Integer(0));
     } else if matches!(spec.action, Action::Write(_) | Action::Remove(_)) && is_read_only {
         return Err(Error::of("ERR Write commands are not allowed from read-only scripts."));
     }
+    call.check_within_unit(spec.name)?;
     let command = Command { spec, database: *database, words };
     if call.shards.is_some() {
         let names = command.names(call.terms, call.store.shards())?;

@@ -3,6 +3,7 @@
 //!
 //! A job runs in steps. Reads take a snapshot. From a write on, commands share a transaction and
 //! its sync. A read of many rows ends the step, and runs again on a snapshot, on another thread.
+//! In a queue database, reads begin in a transaction too, so that they follow the open round.
 //! A unit that reaches a limit or is refused leaves nothing.
 
 use crate::call::{self, BYTES_MAX, Budget, Call, ROWS_MAX};
@@ -16,8 +17,11 @@ use crate::reply::Reply;
 use crate::store::{Audience, Store};
 use crate::table::{Action, Keys};
 use crate::terms::Terms;
+use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, ShardId};
 use meridian_core::base::name::Key;
+use meridian_core::cluster::coordinator::QueueAliases;
+use meridian_core::node::QueueDraft;
 use meridian_core::query::plain_key::{KeyMark, PlainKey};
 use meridian_core::types::Refusal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -106,6 +110,7 @@ impl Unit {
             Unit::Command(command) => return command.run(call),
             Unit::Multi(commands, watched) => (commands, watched),
         };
+        commands.iter().try_for_each(|command| call.check_within_unit(command.spec().name))?;
         commands.iter().try_for_each(|command| command.admit(call).map(drop))?;
         for Watched { database, key, mark } in watched {
             call.check_queue(call::queue(*database))?;
@@ -150,6 +155,9 @@ pub enum Next {
     Refused(Refusal),
 }
 
+/// A function that encodes the replies of a run.
+pub type EncodeReplies = fn(&Run) -> Vec<u8>;
+
 /// A job at the node that runs it.
 pub struct Run {
     /// The rest of the job.
@@ -160,12 +168,23 @@ pub struct Run {
     pub written: Vec<(ShardId, Dot)>,
     /// Maximum time of the scripts of one unit.
     pub script_time_max: Duration,
+    /// The numbers that stand for queue databases in scripts, COPY and MOVE.
+    pub aliases: QueueAliases,
     /// One bit for each database that a script has flushed.
     pub flushed_by_scripts: u32,
     /// Maximum bytes of the replies, together with the data that the next unit reads and writes.
     pub bytes_max: usize,
     /// True if the last step has ended at [`Run::bytes_max`]. Nothing of the next unit is applied.
     pub lacks_memory: bool,
+    /// True if the job runs in the rounds of a queue database.
+    pub is_in_rounds: bool,
+    /// The time of the last such round. A long read takes it, because at a later time it could see
+    /// a key expire that the next round keeps.
+    pub round_time: Option<ClusterTime>,
+    /// The name under which the holders keep the replies, and the function that encodes them.
+    pub kept_as: Option<(u64, EncodeReplies)>,
+    /// The channel and the payload of each message that is published when its round is committed.
+    pub messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// The writes that have run. Memory is freed faster by the thread that has allocated it.
     spent: Vec<Unit>,
     reply_bytes: usize,
@@ -187,9 +206,14 @@ impl Run {
             job,
             written,
             script_time_max: lua::TIME_USUAL,
+            aliases: QueueAliases::default(),
             flushed_by_scripts: 0,
             bytes_max: UNIT_BYTES_MAX,
             lacks_memory: false,
+            is_in_rounds: false,
+            round_time: None,
+            kept_as: None,
+            messages: Vec::new(),
             spent,
             reply_bytes: 0,
             has_added: false,
@@ -203,7 +227,8 @@ impl Run {
         match self.job.units.front().filter(|_| self.reply_bytes < REPLY_BYTES_MAX) {
             None => Next::End,
             Some(unit) => {
-                self.decided.clone().unwrap_or(if unit.writes() { Next::Write } else { Next::Read })
+                let usual = if self.is_in_rounds || unit.writes() { Next::Write } else { Next::Read };
+                self.decided.clone().unwrap_or(usual)
             }
         }
     }
@@ -213,6 +238,9 @@ impl Run {
     pub fn step(&mut self, store: &mut dyn Store, audience: &dyn Audience) -> usize {
         let mut length = self.decided.take();
         let is_transaction = store.writer().is_some();
+        if is_transaction && self.is_in_rounds {
+            self.round_time = Some(store.now());
+        }
         let mut rows = 0;
         let mut bytes = 0;
         let mut script_time = Duration::ZERO;
@@ -230,9 +258,10 @@ impl Run {
             };
             let size = unit.size();
             let bytes_max = unit_bytes_max(free, size);
-            let (budget, time) = (Budget::new(rows_max, bytes_max), ScriptTime::new(*script_time_max));
+            let budget = Budget { is_of_write: unit.writes(), ..Budget::new(rows_max, bytes_max) };
+            let time = ScriptTime::new(*script_time_max);
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, time, written);
-            call.shed = *shed;
+            (call.shed, call.aliases) = (*shed, self.aliases);
             let outcome = run_unit(unit, &mut call);
             if call.budget.lacks_bytes && bytes_max < BYTES_MAX {
                 assert!(!call.has_written, "a unit that reaches a limit is undone");
@@ -240,6 +269,7 @@ impl Run {
                 break;
             }
             *shed = call.shed;
+            self.messages.append(&mut call.messages);
             if call.flushed != 0
                 && !outcome.as_ref().is_err_and(Error::undoes)
                 && unit.commands().iter().any(|command| matches!(command.spec().action, Action::Script))
@@ -259,7 +289,8 @@ impl Run {
                 Ok(Some(reply)) => self.finish(reply),
                 Err(error) => self.finish(error.into()),
             }
-            if self.decided.is_some() || script_time > STEP_SCRIPT_TIME_MAX {
+            let is_full = store.writer().is_some_and(|it| it.round().is_some_and(QueueDraft::is_full));
+            if self.decided.is_some() || script_time > STEP_SCRIPT_TIME_MAX || is_full {
                 break;
             }
         }
@@ -275,10 +306,16 @@ impl Run {
         self.reply_bytes
     }
 
-    /// True if the replies from a queue database must wait until a majority has what they show.
-    /// Those of a run that only removes do not: a lost pop repeats a task, a lost reply loses it.
+    /// True if the replies from a queue database without rounds must wait until a majority has what
+    /// they show. Those of a run that only removes do not: a lost pop repeats a task, a lost reply
+    /// loses it.
     pub fn needs_copies(&self) -> bool {
         self.has_added || self.written.is_empty()
+    }
+
+    /// Refuses the next unit.
+    pub fn refuse(&mut self, refusal: Refusal) {
+        self.decided = Some(Next::Refused(refusal));
     }
 
     /// Takes back [`Next::Refused`], because its cause has gone.

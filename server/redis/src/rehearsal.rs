@@ -6,7 +6,7 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::cluster::room::Workers;
-use meridian_core::node::Room;
+use meridian_core::node::{QueueDraft, Room};
 use meridian_core::query::rehearsal;
 use meridian_core::replica::write::{WriteRequest, Written};
 use meridian_core::store::rows::KeyRef;
@@ -77,6 +77,10 @@ impl Writer for Rehearsal<'_> {
 
     fn has_added(&self) -> bool {
         false
+    }
+
+    fn round(&self) -> Option<&QueueDraft> {
+        None
     }
 
     fn last_dot(&self, _: ShardId) -> Option<Dot> {

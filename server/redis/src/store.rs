@@ -4,7 +4,7 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
 use meridian_core::cluster::room::Workers;
-use meridian_core::node::{Room, Transaction};
+use meridian_core::node::{QueueDraft, Room, Transaction};
 use meridian_core::query::feed::FeedSource;
 use meridian_core::replica::write::{WriteRequest, Written};
 use meridian_core::store::rows::KeyRef;
@@ -57,6 +57,9 @@ pub trait Writer {
 
     /// True if kept writes to a queue database have done more than remove.
     fn has_added(&self) -> bool;
+
+    /// Returns the round of a queue database of which the transaction is a part.
+    fn round(&self) -> Option<&QueueDraft>;
 
     /// Returns the first own delta of a shard whose expiry times the present clock has set.
     fn steady_since(&mut self, shard: ShardId) -> Option<Dot>;
@@ -147,6 +150,10 @@ impl Writer for Transaction<'_> {
 
     fn has_added(&self) -> bool {
         self.has_added()
+    }
+
+    fn round(&self) -> Option<&QueueDraft> {
+        self.round()
     }
 
     fn last_dot(&self, shard: ShardId) -> Option<Dot> {

@@ -58,7 +58,8 @@ fn key_query(method: &Method, text: &str) -> Result<(), ApiError> {
 
 /// Parses the query for the cluster. An order survives being written again, and copies add up.
 fn cluster_query(text: &str) -> Result<(), ApiError> {
-    let mut parameters = Parameters::parse(Some(text), &["order", "copies", "placement", "region", "level"])?;
+    let mut parameters =
+        Parameters::parse(Some(text), &["order", "copies", "placement", "region", "level", "databases"])?;
     if let Some(text) = parameters.text("order")? {
         let order = cluster::parse_order(&text)?;
         assert_eq!(cluster::parse_order(&order.join(",")).unwrap_or_default(), order);
@@ -68,6 +69,7 @@ fn cluster_query(text: &str) -> Result<(), ApiError> {
         assert!(copies.regions.is_empty() || copies.regions.values().sum::<u8>() == copies.count);
     }
     parameters.text("placement")?.as_deref().map(names::placement).transpose()?;
+    cluster::queue_aliases(&mut parameters)?;
     cluster::queue_region(&mut parameters).map(drop)
 }
 

@@ -1,6 +1,7 @@
 //! The clocks of this machine, and the cluster time for all threads.
 
 use meridian_core::base::expiry::ClusterTime;
+use meridian_core::node::Now;
 use rustix::time::{ClockId, clock_gettime};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -46,4 +47,9 @@ impl ClusterLead {
     pub fn set(&self, lead_ms: i64) {
         self.0.store(lead_ms, Ordering::Relaxed);
     }
+}
+
+/// Returns the time of both clocks.
+pub fn now() -> Now {
+    Now { mono_ms: mono_ms(), wall_ms: wall_ms() }
 }

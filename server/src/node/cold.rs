@@ -76,13 +76,13 @@ impl ColdReaders {
 
     /// Begins to bring the rows that the deltas of a message need into the caches.
     pub(crate) fn warm_message(&self, message: &Message) -> Option<JoinSet<()>> {
-        let (Message::Fresh { shard, deltas, .. }
-        | Message::Relay { shard, deltas, .. }
-        | Message::Missing { shard, deltas, .. }) = message
-        else {
-            return None;
+        let (shard, deltas) = match message {
+            Message::Fresh { shard, deltas, .. }
+            | Message::Relay { shard, deltas, .. }
+            | Message::Missing { shard, deltas, .. } => (*shard, deltas),
+            Message::Vote(vote) => (vote.shard, &vote.round.as_ref()?.deltas),
+            _ => return None,
         };
-        let shard = *shard;
         let rehearse =
             move |state: &Published, now, delta: &Arc<Delta>| rehearse_delta(state, now, shard, delta);
         // Trying many deltas here would hold up the connections.

@@ -13,6 +13,7 @@ use crate::node::channels::Channels;
 use crate::node::clock;
 use crate::node::membership::Membership;
 use crate::node::outbox::{self, Outbox};
+use crate::node::popped::PoppedReplies;
 use crate::node::published::Published;
 use crate::node::queue_homes::HomeStates;
 use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
@@ -150,6 +151,8 @@ pub struct Committer {
     pub arrivals: Arc<ElementWaits>,
     /// Destination of the homes of the queue databases.
     pub queue_homes: Arc<HomeStates>,
+    /// Destination of the replies that rounds carry.
+    pub popped: Arc<PoppedReplies>,
     /// Destinations of the other outputs.
     pub destinations: Destinations,
 }
@@ -294,6 +297,7 @@ impl Committer {
                 self.destinations.outbox.set_claimed(shard, state.is_claimed);
                 self.metrics.queue_homes.set(self.queue_homes.own().len() as f64);
             }
+            Output::KeptReply(reply) => self.popped.keep(reply.id, reply.bytes, clock::mono_ms()),
             Output::Published(publication) => self.channels.deliver(&publication),
             Output::PublicationDropped(lost) => self.channels.close_missed(Some(&lost.channel), u64::MAX),
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),

@@ -28,21 +28,20 @@ use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
-use crate::node::replies::{Answered, PendingReply};
+use crate::node::replies::{PendingReply, Replies};
+use crate::node::rounds::QueueCalls;
 use crate::node::stalls::Stalls;
 use crate::node::turn_disk::TurnDisk;
 use crate::node::turn_queue::TurnQueue;
+use crate::node::write_size::value_bytes;
 use crate::node::writer::{BatchWriter, StagedBatches};
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::base::id::RequestId;
-use meridian_core::base::path::Path;
 use meridian_core::message::Message;
-use meridian_core::node::{Condition, Config, Input, Node, Now, Operation, Output, Request, Room, Wait};
-use meridian_core::replica::write::Write;
+use meridian_core::node::{Condition, Config, Input, Node, Now, Output, Room, Wait};
 use meridian_core::store::storage::StorageError;
 use meridian_core::strong::StrongAnswer;
-use meridian_redis::job::Run;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -140,6 +139,7 @@ pub fn start(
         channels: handle.channels().clone(),
         arrivals: handle.arrivals.clone(),
         queue_homes: handle.queue_homes.clone(),
+        popped: handle.popped.clone(),
         destinations,
     };
     let mut driver = Driver {
@@ -162,10 +162,11 @@ pub fn start(
         last_request: None,
         bulk: BulkQueue::default(),
         strong_calls: HashMap::new(),
-        jobs: Vec::new(),
+        queue_calls: QueueCalls::new(config.shards),
+        ready: Replies::default(),
         cluster_lead,
     };
-    driver.node.agree_on_time(Driver::now());
+    driver.node.agree_on_time(clock::now());
     driver.cluster_lead.set(driver.node.cluster_lead_ms());
     let ended = on_end.clone();
     let driver = thread::Builder::new().name("driver".into()).spawn(move || {
@@ -228,8 +229,9 @@ struct Driver {
     bulk: BulkQueue,
     /// The strong calls that the node has not answered. It limits their number.
     strong_calls: HashMap<RequestId, PendingReply<StrongAnswer>>,
-    /// The Redis jobs that have done a step in this turn.
-    jobs: Answered<Box<Run>>,
+    queue_calls: QueueCalls,
+    /// The Redis jobs that have done a step in this turn, and the replies whose round has ended.
+    ready: Replies,
     cluster_lead: Arc<ClusterLead>,
 }
 
@@ -238,17 +240,20 @@ impl Driver {
         let mut waiting = Vec::new();
         let (waits, fetches) = (self.metrics.driver_disk_reads.clone(), self.metrics.cold_reads.clone());
         while let Some(first) = self.next(&mut queue) {
-            let (began, now) = (Instant::now(), Self::now());
+            let (began, now) = (Instant::now(), clock::now());
             staged.forget_written();
             let was_idle =
                 matches!(first, QueueItem::Wake) && !self.node.wants_round() && self.next_background_ms == 0;
             TurnDisk::with(&staged, metrics::Counter::noop(), &fetches, |disk| self.begin_turn(now, disk))?;
             let Steps { stops, is_background, has_bulk } =
                 TurnDisk::with(&staged, waits.clone(), &fetches, |disk| {
-                    self.steps(now, disk, first, &mut queue, &mut waiting)
+                    let steps = self.steps(now, disk, first, &mut queue, &mut waiting)?;
+                    self.queue_calls
+                        .advance(&mut self.node, disk, &self.channels, &mut self.ready)
+                        .map(|()| steps)
                 })?;
             if self.node.wants_round() {
-                let round = |disk: &TurnDisk<'_>| self.node.step(Self::now(), disk, Input::Round);
+                let round = |disk: &TurnDisk<'_>| self.node.step(clock::now(), disk, Input::Round);
                 TurnDisk::with(&staged, metrics::Counter::noop(), &fetches, round)?;
             }
             // Before the replies: a read after a write must not have an earlier time.
@@ -277,6 +282,9 @@ impl Driver {
     /// Returns the first item of the next turn: one from the queue, or `Wake` for a round, a bulk
     /// message or background work. `None` is the end.
     fn next(&mut self, queue: &mut mpsc::Receiver<QueueItem>) -> Option<QueueItem> {
+        if self.queue_calls.is_due() {
+            return Some(queue.try_recv().unwrap_or(QueueItem::Wake));
+        }
         if !self.node.has_work() && self.bulk.is_empty() {
             return queue.blocking_recv();
         }
@@ -315,13 +323,15 @@ impl Driver {
         loop {
             let item = self.bulk.defer(next, &self.node).unwrap_or(QueueItem::Wake);
             steps.is_background &= matches!(item, QueueItem::Wake);
-            match item {
+            if !matches!(item, QueueItem::Wake | QueueItem::Input(..)) {
+                self.last_request = Some(Instant::now());
+            }
+            match self.queue_calls.defer(item).unwrap_or(QueueItem::Wake) {
                 QueueItem::Stop => return Ok(Steps { stops: true, ..steps }),
                 QueueItem::Wake => {}
                 QueueItem::Request(pending) => {
                     bytes += value_bytes(&pending.request);
                     let id = expect_reply(waiting, pending.reply);
-                    self.last_request = Some(Instant::now());
                     self.node.step(now, disk, Input::Request { id, request: pending.request })?;
                     if let Some((id, wait)) = pending.copies {
                         self.node.step(now, disk, Input::Wait { id, wait: self.wait_for_copies(wait) })?;
@@ -330,28 +340,25 @@ impl Driver {
                 QueueItem::Batch(batch, reply) => {
                     bytes += batch.requests().iter().map(value_bytes).sum::<usize>();
                     let id = expect_reply(waiting, reply);
-                    self.last_request = Some(Instant::now());
                     self.node.step(now, disk, Input::Batch { id, batch: *batch })?;
                 }
                 QueueItem::Strong(pending) => {
                     let (id, call, reply) = *pending;
                     bytes += call.request.footprint();
                     self.strong_calls.insert(id, reply);
-                    self.last_request = Some(Instant::now());
                     self.node.step(now, disk, Input::Strong { id, call })?;
                 }
                 QueueItem::Job(mut run, reply) => {
                     let (began, answered) = (Instant::now(), run.replies.len());
-                    self.last_request = Some(began);
                     let ran = self.node.transaction(now, disk, |it| run.step(it, &*self.channels))?;
                     bytes += if began.elapsed() > LONG_STEP_TIME { TURN_BYTES_MAX } else { ran };
                     commands += run.replies.len() - answered;
-                    self.jobs.push((reply, run));
+                    self.ready.jobs.push((reply, run));
                 }
                 QueueItem::Input(input, permits) => {
                     bytes += permits.memory.map_or(0, |memory| memory.num_permits());
                     // A promise or a report must not count from a time before it was sent.
-                    now = Self::now();
+                    now = clock::now();
                     if !self.is_of_other_version(&input) {
                         self.node.step(now, disk, *input)?;
                     }
@@ -390,9 +397,10 @@ impl Driver {
             self.node.step(now, disk, Input::SlowSyncs(self.stalls.slow_sync_ms(now.mono_ms)))?;
             self.node.step(now, disk, Input::Tick)?;
             self.membership.set_standing(&self.node);
-            self.metrics.log_bytes.set(self.node.log_bytes() as f64);
-            self.metrics.deltas_cut.absolute(self.node.deltas_cut());
-            self.metrics.publications_dropped.absolute(self.node.publications_dropped());
+            let gauges = self.node.gauges();
+            self.metrics.log_bytes.set(gauges.log_bytes as f64);
+            self.metrics.deltas_cut.absolute(gauges.deltas_cut);
+            self.metrics.publications_dropped.absolute(gauges.publications_dropped);
         }
         if now.mono_ms >= self.next_background_ms && self.node.has_work() {
             self.next_background_ms = now.mono_ms + BACKGROUND_INTERVAL_MS;
@@ -432,12 +440,13 @@ impl Driver {
             self.membership.readiness().set_lost_disk();
         }
         self.membership.update(&self.node);
-        if let requests @ 1.. = waiting.len() + self.jobs.len() {
+        let Replies { merging: replies, jobs, .. } = std::mem::take(&mut self.ready);
+        if let requests @ 1.. = waiting.len() + replies.len() + jobs.len() {
             self.metrics.turns.increment(1);
             self.metrics.turn_requests.record(requests as f64);
         }
         let mut waiting: Vec<Option<PendingReply>> = waiting.drain(..).map(Some).collect();
-        let mut written = WrittenTurn { jobs: std::mem::take(&mut self.jobs), ..WrittenTurn::default() };
+        let mut written = WrittenTurn { replies, jobs, ..WrittenTurn::default() };
         for output in turn.outputs {
             let is_early = output.is_early();
             match output {
@@ -466,35 +475,10 @@ impl Driver {
         }
         Ok(written)
     }
-
-    fn now() -> Now {
-        Now { mono_ms: clock::mono_ms(), wall_ms: clock::wall_ms() }
-    }
 }
 
 /// Notes the sender for a reply of this turn, and returns the id of its request.
 fn expect_reply(waiting: &mut Vec<PendingReply>, reply: PendingReply) -> RequestId {
     waiting.push(reply);
     RequestId(waiting.len() as u64 - 1)
-}
-
-/// Returns the approximate bytes that a write adds to the database.
-fn value_bytes(request: &Request) -> usize {
-    // A write to a field also writes the maps on its path, each with its own path.
-    fn path_bytes(path: &Path) -> usize {
-        let bytes: usize = path.fields().iter().map(|field| field.as_bytes().len()).sum();
-        bytes * path.fields().len()
-    }
-    fn write_bytes(write: &Write) -> usize {
-        match write {
-            Write::Put { value, .. } => value.len(),
-            Write::Map(ops) => ops.iter().map(|op| write_bytes(&op.write) + path_bytes(&op.path)).sum(),
-            Write::Sorted(ops) => ops.iter().filter_map(|op| op.member()).map(<[u8]>::len).sum(),
-            other => other.element_values().map(<[u8]>::len).sum(),
-        }
-    }
-    match &request.operation {
-        Operation::Write(request) => write_bytes(&request.write),
-        Operation::Read(_) => 0,
-    }
 }

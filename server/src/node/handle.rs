@@ -9,6 +9,7 @@ use crate::node::arrivals::ElementWaits;
 use crate::node::channels::Channels;
 use crate::node::clock::ClusterLead;
 use crate::node::membership::{CommandAnswer, Membership};
+use crate::node::popped::PoppedReplies;
 use crate::node::published::Published;
 use crate::node::queue_homes::HomeStates;
 use crate::node::replies::{PendingReply, ReplyQueue};
@@ -88,7 +89,8 @@ pub enum RequestError {
     Full,
     /// The node has stopped. Nothing was applied.
     Stopped,
-    /// The node stopped after it took the request, which may have been applied.
+    /// The node stopped, or lost its role as a home, after it took the request. That may have been
+    /// applied.
     Unknown,
 }
 
@@ -107,6 +109,8 @@ pub struct NodeHandle {
     pub(crate) cluster_lead: Arc<ClusterLead>,
     /// The homes of the queue databases.
     pub(crate) queue_homes: Arc<HomeStates>,
+    /// The replies that a client's node may ask for again.
+    pub(crate) popped: Arc<PoppedReplies>,
     /// The free space of the disk. The driver reads it in each turn.
     pub(crate) room: Arc<ArcSwap<Room>>,
     data_bytes: Arc<AtomicU64>,
@@ -142,6 +146,7 @@ impl NodeHandle {
                 arrivals: Arc::default(),
                 cluster_lead,
                 queue_homes,
+                popped: Arc::default(),
                 room,
                 data_bytes: Arc::default(),
                 placement_bytes: Arc::default(),

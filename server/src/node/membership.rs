@@ -8,7 +8,7 @@ use meridian_core::base::id::{NodeId, RequestId, ShardId};
 use meridian_core::base::pin::Pin;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::base::version::{Version, VersionNotice};
-use meridian_core::cluster::coordinator::{ClusterError, ClusterMap, Obstacle};
+use meridian_core::cluster::coordinator::{ClusterError, ClusterMap, Obstacle, QueueAliases};
 use meridian_core::cluster::health::Standing;
 use meridian_core::node::{Freshness, Level, Node, Waited};
 use meridian_core::strong::StrongState;
@@ -26,6 +26,7 @@ pub type CommandAnswer = Result<u64, ClusterError>;
 pub struct Membership {
     /// The newest durable map; `None` before the node has started.
     map: ArcSwapOption<ClusterMap>,
+    aliases: watch::Sender<QueueAliases>,
     /// The place of this node in its cluster, at the last tick.
     standing: ArcSwap<Standing>,
     /// The value of [`Node::obstacles`] at the last tick.
@@ -296,7 +297,18 @@ impl Membership {
         self.strong.store(Arc::new(node.strong_state()));
     }
 
+    /// Returns the numbers that stand for queue databases at the Redis port.
+    pub(crate) fn aliases(&self) -> QueueAliases {
+        self.map.load().as_ref().map(|map| map.queues.aliases).unwrap_or_default()
+    }
+
+    /// Returns a receiver of the changes of [`Membership::aliases`].
+    pub(crate) fn watch_aliases(&self) -> watch::Receiver<QueueAliases> {
+        self.aliases.subscribe()
+    }
+
     pub(crate) fn set_map(&self, map: ClusterMap) {
+        self.aliases.send_if_modified(|known| std::mem::replace(known, map.queues.aliases) != *known);
         self.map.store(Some(Arc::new(map)));
     }
 

@@ -37,8 +37,9 @@ pub enum Lane {
     Rounds,
     /// Regular polls, reports and pulls; new deltas and polls of the system shard, with the tokens.
     Polls,
-    /// New deltas and polls of the shards whose queue databases are in use, and express deltas. The
-    /// other keys of such a shard belong here too, because its deltas are applied in order.
+    /// New deltas and polls of the shards whose queue databases are in use, votes and express
+    /// deltas. The other keys of such a shard belong here too, because its deltas are applied in
+    /// order.
     Queues,
     /// Other new deltas, publications, and the polls of requests, which ask whether deltas have
     /// arrived.
@@ -80,7 +81,7 @@ impl Lane {
             Message::Fresh { shard, .. } | Message::Relay { shard, .. } => {
                 lanes.get(shard).copied().unwrap_or(Lane::Fresh)
             }
-            Message::Missing { number: Message::EXPRESS, .. } => Lane::Queues,
+            Message::Missing { number: Message::EXPRESS, .. } | Message::Vote(_) => Lane::Queues,
             Message::Channel(_) | Message::Rights(_) => Lane::Fresh,
             Message::Poll { scope: PollScope::Shards(_), .. } => Lane::Fresh,
             Message::Poll { .. } | Message::Report(_) | Message::Pull { .. } => Lane::Polls,
@@ -205,6 +206,9 @@ pub fn footprint(message: &Message) -> usize {
         Message::Pull { have, .. } => return size_of::<Message>() + vector_bytes(have),
         Message::Rights(request) => {
             return size_of_val(&**request) + request.key.as_bytes().len() + size_of_val(&request.seen[..]);
+        }
+        Message::Vote(vote) => {
+            return size_of_val(&**vote) + vote.round.as_ref().map_or(0, |it| it.footprint());
         }
         Message::Poll { .. } | Message::Version(_) | Message::Promise(_) => return size_of::<Message>(),
         Message::Report(report) => {

@@ -24,6 +24,11 @@ impl<T> PendingReply<T> {
         (PendingReply { queue, sender }, reply)
     }
 
+    /// True if the request waits no more.
+    pub fn is_abandoned(&self) -> bool {
+        self.sender.is_closed()
+    }
+
     /// Passes the reply to its request from this thread.
     pub fn send(self, reply: T) {
         // The client may have disconnected. Its write is applied nevertheless.
@@ -45,6 +50,16 @@ pub struct Replies {
     pub waited: Answered<Waited>,
     /// Redis jobs after a step.
     pub jobs: Answered<Box<Run>>,
+}
+
+impl Replies {
+    /// Adds other replies.
+    pub fn append(&mut self, Replies { merging, strong, waited, jobs }: Replies) {
+        self.merging.extend(merging);
+        self.strong.extend(strong);
+        self.waited.extend(waited);
+        self.jobs.extend(jobs);
+    }
 }
 
 /// The sending side of all reply queues.

@@ -16,7 +16,12 @@ use meridian_redis::table::Flag;
 use std::future::pending;
 use std::io;
 use std::pin::pin;
-use tokio::time::{Instant, sleep_until};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Time for which a command looks for its home, however short its timeout is.
+const PATIENCE: Duration = Duration::from_millis(100);
 
 /// The reason why a command gets no reply.
 pub(super) enum Unanswered {
@@ -43,14 +48,18 @@ impl BlockingRun<'_, '_> {
         let mut command = command.clone();
         self.tally.run_as(&Unit::Command(command.clone()));
         if let Some(query) = command.last_ids() {
-            match self.run(&query).await? {
+            match self.run(&query, None).await? {
                 Reply::Array(ids) => command = command.with_last_ids(ids),
                 error => return Ok(error),
             }
         }
-        let reply = self.run(&command).await?;
-        let Some(Blocked { timeout, keys }) = command.blocked(&reply) else { return Ok(reply) };
-        let deadline = timeout.and_then(|timeout| began.checked_add(timeout));
+        // A command with invalid words has no wait, and gets its error from the home.
+        let blocked = command.blocked(&Reply::NullArray);
+        let deadline = blocked.as_ref().and_then(|blocked| began.checked_add(blocked.timeout?));
+        let reply = self.run(&command, deadline).await?;
+        let goes_on = matches!(reply, Reply::Null | Reply::NullArray)
+            || command.queue().is_some() && lacks_home(&reply);
+        let Some(Blocked { keys, .. }) = blocked.filter(|_| goes_on) else { return Ok(reply) };
         let mut waiter =
             Waiter::new(self.session.service, WaitAt::Home, Bucket::of_database(command.database()), keys);
         let _waiting = self.session.server.waiting.clone();
@@ -63,9 +72,10 @@ impl BlockingRun<'_, '_> {
             } else if !is_released {
                 return Ok(Reply::NullArray);
             }
-            match self.run(&command).await? {
+            match self.run(&command, deadline).await? {
                 // A client that waits anyway need not notice a change of the home.
                 Reply::Error(text) if text.starts_with("TRYAGAIN") => {}
+                reply if lacks_home(&reply) => {}
                 Reply::Null | Reply::NullArray => {}
                 reply => return Ok(reply),
             }
@@ -75,30 +85,20 @@ impl BlockingRun<'_, '_> {
     /// Returns true at a release or when the token has ended, and false at the deadline. Earlier
     /// replies are sent meanwhile.
     async fn wait(&mut self, waiter: &mut Waiter<'_>, deadline: Option<Instant>) -> Result<bool, Unanswered> {
-        let left = async {
-            while !self.link.has_ended() {
-                self.link.exchange(|_| false).await?;
-            }
-            io::Result::Ok(())
-        };
-        let timed_out = async {
-            match deadline {
-                Some(deadline) => sleep_until(deadline).await,
-                None => pending().await,
-            }
-        };
         let caller = self.session.caller.as_ref().expect("a command on data has a caller");
         tokio::select! {
             biased;
-            _ = left => Err(Unanswered::Left),
+            _ = left(self.link) => Err(Unanswered::Left),
             () = self.session.service.state.stopped() => Err(Unanswered::Left),
             _ = self.session.service.access.ended(caller) => Ok(true),
-            () = timed_out => Ok(false),
+            () = reached(deadline) => Ok(false),
             () = waiter.released() => Ok(true),
         }
     }
 
-    async fn run(&mut self, command: &Command) -> Result<Reply, Unanswered> {
+    /// Runs a command once. If it finds no home until the deadline or until the client leaves, no
+    /// home gets it later.
+    async fn run(&mut self, command: &Command, deadline: Option<Instant>) -> Result<Reply, Unanswered> {
         let (pops, takes) = (&self.session.service.state.pops, command.spec().has(Flag::Takes));
         let _attempt = takes.then(|| pops.enter().ok_or(Unanswered::Stopping)).transpose()?;
         let mut job = Job {
@@ -106,14 +106,49 @@ impl BlockingRun<'_, '_> {
             terms: self.session.terms.clone(),
             shards: None,
         };
-        let memory = &mut Reservation::default();
-        let ran =
-            self.link.send_during(pin!(self.session.service.run_job(&mut job, self.written, memory))).await;
+        let (memory, is_abandoned) = (&mut Reservation::default(), &AtomicBool::new(false));
+        let mut running = pin!(self.session.service.run_job(&mut job, self.written, memory, is_abandoned));
+        let given_up = async {
+            // A command that finds its home at once runs in any case, as it would in Redis.
+            sleep(PATIENCE).await;
+            tokio::select! {
+                _ = left(self.link) => {}
+                () = reached(deadline) => {}
+            }
+        };
+        let ran = tokio::select! {
+            biased;
+            ran = &mut running => Ok(ran),
+            () = given_up => {
+                is_abandoned.store(true, Ordering::Relaxed);
+                // A home may have the command already, and then its reply counts.
+                self.link.send_during(running).await
+            }
+        };
         let replies = ran.map_err(|_| Unanswered::Left)?.map_err(Unanswered::Unknown)?;
         let reply = replies.into_iter().next().expect("a job runs at least one unit");
         if takes && !matches!(reply, Reply::Null | Reply::NullArray | Reply::Error(_)) {
             pops.note_task();
         }
         Ok(reply)
+    }
+}
+
+fn lacks_home(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("LOADING"))
+}
+
+/// Waits until the client has ended. Earlier replies are sent meanwhile.
+async fn left(link: &mut ClientLink<'_>) -> io::Result<()> {
+    while !link.has_ended() {
+        link.exchange(|_| false).await?;
+    }
+    Ok(())
+}
+
+async fn reached(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => sleep_until(deadline).await,
+        None => pending().await,
     }
 }

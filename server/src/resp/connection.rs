@@ -24,7 +24,7 @@ use meridian_redis::job::{Job, Run, Unit};
 use meridian_redis::reply::{Protocol, Reply};
 use std::future::pending;
 use std::pin::pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, mem};
 use tokio::task::yield_now;
@@ -66,8 +66,12 @@ pub(super) async fn serve(socket: Socket, session: Session<'_>, greeting_end: In
         tally: Tally::new(),
     };
     let unwelcome = connection.session.until_unwelcome(greeting_end);
+    let (aliases, mut changes) =
+        (connection.session.aliases, connection.session.service.node.membership().watch_aliases());
     let end = tokio::select! {
         biased;
+        // The client's numbers mean other databases now, and it may hold a lock in one.
+        _ = async { changes.wait_for(|now| *now != aliases).await.is_ok() } => End::Early,
         Err(end) = connection.run() => end,
         () = unwelcome => End::Idle,
     };
@@ -259,7 +263,12 @@ impl Connection<'_> {
             }
             let ran = self
                 .link
-                .send_during(pin!(service.run_job(&mut job, &mut self.written, &mut memory)))
+                .send_during(pin!(service.run_job(
+                    &mut job,
+                    &mut self.written,
+                    &mut memory,
+                    &AtomicBool::new(false)
+                )))
                 .await?;
             let ran = ran.map_err(|error| self.give_up(&error))?;
             service.metrics.redis_commands.increment(ran.len() as u64);

@@ -7,7 +7,7 @@ use crate::auth::{Caller, Right};
 use crate::metrics::process_bytes;
 use crate::node::clock;
 use crate::service::Service;
-use meridian_core::base::name::Bucket;
+use meridian_core::base::name::{Bucket, DATABASES_ALL};
 use meridian_redis::reply::Reply;
 use std::fs;
 use std::sync::Arc;
@@ -160,13 +160,17 @@ fn errors(Sources { server, .. }: &Sources<'_>) -> Vec<String> {
 }
 
 /// Returns the databases with keys: all for a monitor, otherwise those that the caller reads whole.
-fn keyspace(Sources { server, caller, .. }: &Sources<'_>) -> Vec<String> {
-    let line = |(number, DatabaseFigures { keys, expiring, mean_ttl_ms })| {
-        let bucket = Bucket::of_database(number);
+fn keyspace(Sources { server, service, caller, .. }: &Sources<'_>) -> Vec<String> {
+    let (figures, aliases) =
+        (server.keyspace.databases().unwrap_or_default(), service.node.membership().aliases());
+    let line = |number| {
+        let DatabaseFigures { keys, expiring, mean_ttl_ms } =
+            *figures.get(usize::from(aliases.resolve(number)))?;
+        let bucket = Bucket::of_database(aliases.resolve(number));
         let may_see =
             || caller.may(Right::Monitor).or_else(|_| caller.may(Right::Read(&bucket, b""))).is_ok();
         (keys > 0 && may_see())
             .then(|| format!("db{number}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms}"))
     };
-    (0..).zip(server.keyspace.databases().unwrap_or_default()).filter_map(line).collect()
+    (0..DATABASES_ALL).filter_map(line).collect()
 }

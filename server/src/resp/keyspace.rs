@@ -12,6 +12,7 @@ use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
 use meridian_redis::table::KEYSPACE;
 use meridian_redis::terms::Terms;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -95,7 +96,12 @@ async fn count(service: &Service) -> Option<Vec<DatabaseFigures>> {
     while !job.units.is_empty() {
         replies.extend(
             service
-                .run_job(&mut job, &mut WrittenShards::default(), &mut Reservation::default())
+                .run_job(
+                    &mut job,
+                    &mut WrittenShards::default(),
+                    &mut Reservation::default(),
+                    &AtomicBool::new(false),
+                )
                 .await
                 .ok()?,
         );

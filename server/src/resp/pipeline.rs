@@ -97,7 +97,7 @@ impl Pipeline {
 
     /// Returns the database of the next command.
     pub(super) fn database(&self, session: &Session<'_>) -> u8 {
-        self.multi.as_ref().map_or(session.database, |multi| multi.database)
+        self.multi.as_ref().map_or(session.database, |multi| session.aliases.resolve(multi.database))
     }
 
     /// Returns the scripts of the MULTI.

@@ -9,6 +9,7 @@ use crate::auth::{Caller, Denial, Right};
 use crate::service::Service;
 use meridian_api::error::Code;
 use meridian_core::base::name::{Bucket, DATABASES, DATABASES_ALL};
+use meridian_core::cluster::coordinator::QueueAliases;
 use meridian_core::types::plain::integer;
 use meridian_redis::command::{Command, database, wait_arguments};
 use meridian_redis::error::{Error, quoted};
@@ -36,6 +37,8 @@ pub(super) struct Session<'a> {
     pub(super) entry: OpenClient<'a>,
     pub(super) protocol: Protocol,
     pub(super) database: u8,
+    /// The numbers that stand for queue databases. When they change, the connection ends.
+    pub(super) aliases: QueueAliases,
     /// The caller; `None` until the client has sent a token, if the node requires one.
     pub(super) caller: Option<Caller>,
     /// The rights of the caller.
@@ -49,12 +52,14 @@ pub(super) struct Session<'a> {
 impl<'a> Session<'a> {
     pub(super) fn new(server: &'a RedisServer, service: &'a Service, ends: Ends) -> Self {
         let caller = service.access.authenticate(None).ok();
+        let aliases = *service.node.membership().watch_aliases().borrow();
         Session {
             server,
             service,
             entry: server.clients.open(ends),
             protocol: Protocol::Resp2,
-            database: 0,
+            database: aliases.resolve(0),
+            aliases,
             terms: terms(service, caller.as_ref()),
             callers: watch::Sender::new(caller.clone()),
             caller,
@@ -64,7 +69,7 @@ impl<'a> Session<'a> {
 
     /// Undoes the settings and the token.
     pub(super) fn reset(&mut self) {
-        (self.protocol, self.database) = (Protocol::Resp2, 0);
+        (self.protocol, self.database) = (Protocol::Resp2, self.aliases.resolve(0));
         self.entry.client.state().name.clear();
         if self.caller.is_some() {
             self.set_caller(self.service.access.authenticate(None).ok());
@@ -156,7 +161,7 @@ impl<'a> Session<'a> {
             "auth" => self.authenticate(&words[words.len() - 1]).map(|()| Reply::OK),
             "hello" => self.hello(&words[1..]),
             "select" => {
-                self.database = database(&words[1])?;
+                self.database = self.aliases.resolve(database(&words[1])?);
                 Ok(Reply::OK)
             }
             "client" => self.entry.answer(caller, words),

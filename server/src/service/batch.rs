@@ -266,6 +266,7 @@ impl BatchRun<'_> {
         let shard = shard.filter(|_| consistency.level.is_some());
         let read_shard = shard.filter(|_| reads.iter().any(Option::is_some));
         let written_shard = shard.filter(|_| reads.iter().any(Option::is_none));
+        let has_queues = operations.iter().any(|request| request.bucket.is_queue());
         let batch = AtomicBatch::new(shards, operations).map_err(|(position, error)| {
             let error = match error {
                 BatchError::SpansShards if !shards.hashes_tags() => ServiceError::new(
@@ -282,7 +283,7 @@ impl BatchRun<'_> {
             || Consistency { timeout: consistency.timeout.saturating_sub(began.elapsed()), ..consistency };
         let mut reached = Reached::Local;
         if let Some(shard) = read_shard {
-            (reached, _) = levels::before_read(self.service, shard, &left()).await?;
+            (reached, _) = levels::before_read(self.service, shard, has_queues, &left()).await?;
         } else if let Some(shard) = written_shard {
             levels::check_reachable(self.service, shard, &consistency)?;
         }

@@ -86,7 +86,7 @@ impl Service {
     async fn first_use(&self) -> Result<Option<String>, ServiceError> {
         for bucket in (0..DATABASES).map(Bucket::of_database) {
             let name = bucket.as_str();
-            if self.has_keys(&bucket).await? {
+            if self.has_keys(&bucket, CallOptions::default()).await? {
                 return Ok(Some(format!(
                     "the bucket `{name}` has keys: save them with `meridian export {name}`, and delete them with \
                      `meridian del {name} --all`"
@@ -103,10 +103,10 @@ impl Service {
         Ok(None)
     }
 
-    async fn has_keys(&self, bucket: &Bucket) -> Result<bool, ServiceError> {
+    pub(super) async fn has_keys(&self, bucket: &Bucket, options: CallOptions) -> Result<bool, ServiceError> {
         let mut call = ListCall { bucket: bucket.clone(), query: Query { limit: 1, ..Query::default() } };
         loop {
-            let page = self.list(&Caller::Administrator, CallOptions::default(), &call).await?.result?;
+            let page = self.list(&Caller::Administrator, options.clone(), &call).await?.result?;
             if !page.entries.is_empty() || page.next.is_none() {
                 return Ok(!page.entries.is_empty());
             }

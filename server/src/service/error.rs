@@ -101,7 +101,9 @@ impl From<RequestError> for ServiceError {
             ),
             RequestError::Stopped => ServiceError::stopping(),
             RequestError::Unknown => {
-                ServiceError::new(Code::OutcomeUnknown, "the node stopped: read the key to see the outcome")
+                let detail = "the node stopped, or a majority has not confirmed its write to a queue database: read the \
+                              key to see the outcome";
+                ServiceError::new(Code::OutcomeUnknown, detail)
             }
         }
     }
@@ -121,6 +123,7 @@ impl From<Refusal> for ServiceError {
                 Code::TooManyOperations
             }
             Refusal::TooManySiblings | Refusal::SlotDivided | Refusal::ContextUnmet => Code::ContextTooOld,
+            Refusal::StockBesideQueue => Code::SpansShards,
             Refusal::PlaceChanged => Code::ConditionFailed,
             Refusal::NotSwitched(_) => Code::NotAvailable,
             Refusal::CounterOverflow | Refusal::ScoreUndefined | Refusal::FractionInMap => Code::NotAnInteger,

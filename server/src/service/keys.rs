@@ -115,7 +115,7 @@ impl Service {
             .await
     }
 
-    /// Writes a key of a queue database, and waits for a majority unless it is a pop.
+    /// Writes a key of a queue database, and waits for a majority. Without rounds a pop does not.
     async fn write_as_home(
         &self,
         tenure: OwnTenure,
@@ -128,7 +128,7 @@ impl Service {
         consistency.level.take_if(|level| self.is_implied_in_queue(*level));
         let mut result = self.write_here(shard, true, &consistency, call).await;
         if let Ok(reply) = &mut result
-            && !pops
+            && (tenure.has_rounds || !pops)
         {
             self.confirm(tenure).await?;
             if consistency.level.is_none() {
@@ -158,7 +158,8 @@ impl Service {
         consistency: &Consistency,
         call: &ReadCall,
     ) -> Result<ReadReply, ServiceError> {
-        let (reached, staleness_ms) = levels::before_read(self, shard, consistency).await?;
+        let (reached, staleness_ms) =
+            levels::before_read(self, shard, call.bucket.is_queue(), consistency).await?;
         let read = local::read(self, call).await?;
         let lacks_field = local::lacks_field(self, call, &read).await?;
         self.check_kept(shard)?;
@@ -186,10 +187,12 @@ impl Service {
             key: key.clone(),
             request: ReadRequest::whole(request.named),
         });
+        // A write to a queue database is not applied in the turn that takes it.
+        let level = consistency.level.filter(|_| is_served && !bucket.is_queue());
         let request = Request { bucket, key, operation: Operation::Write(request) };
         local::warm(self, std::slice::from_ref(&request)).await;
         let again = rights::may_wait(&request).then(|| Box::new(request.clone()));
-        let (mut reply, mut waited) = match consistency.level.filter(|_| is_served) {
+        let (mut reply, mut waited) = match level {
             None => (local::send(self, request).await?, None),
             Some(level) => {
                 let deadline_ms = clock::mono_ms() + consistency.timeout.as_millis() as u64;

@@ -32,13 +32,15 @@ pub(super) fn staleness_ms(service: &Service, shards: &ShardSet) -> Option<u64> 
 }
 
 /// Waits until this node can answer a read of a shard with the level and the age that it asks for.
-/// Returns the level, and the maximum age in milliseconds.
+/// Returns the level, and the maximum age in milliseconds. A read that `has_queues` also waits for
+/// the open round of the shard's queue databases.
 ///
 /// # Errors
 /// 503 if that is not reached in time.
 pub(super) async fn before_read(
     service: &Service,
     shard: ShardId,
+    has_queues: bool,
     consistency: &Consistency,
 ) -> Result<(Reached, Option<u64>), ServiceError> {
     // The age is taken before the snapshot, which may only be newer.
@@ -61,7 +63,8 @@ pub(super) async fn before_read(
     if let Some(waited) = unreachable(service, shard, level) {
         return Err(refused(unreached(level, waited)));
     }
-    let waited = wait(service, shard, Condition::Newest(level), consistency).await?;
+    let until = if has_queues { Condition::Committed(level) } else { Condition::Newest(level) };
+    let waited = wait(service, shard, until, consistency).await?;
     if waited.copies < waited.wanted {
         return Err(refused(unanswered(level, waited)));
     }

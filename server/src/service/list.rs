@@ -73,8 +73,10 @@ impl Service {
         }
         if options.consistency.level.is_some() {
             let with_keys = shards.iter().filter(|shard| **shard != self.shards.system());
-            try_join_all(with_keys.map(|shard| levels::before_read(self, *shard, &options.consistency)))
-                .await?;
+            try_join_all(with_keys.map(|shard| {
+                levels::before_read(self, *shard, call.bucket.is_queue(), &options.consistency)
+            }))
+            .await?;
         }
         let staleness_ms = levels::staleness_ms(self, &shards);
         let (entries, next) = local::list(self, call.clone(), shards.clone(), PAGE_BYTES_MAX).await?;

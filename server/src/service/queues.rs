@@ -11,7 +11,7 @@ use crate::node::clock;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::cluster::coordinator::QueueMajority;
-use meridian_core::node::{HomeState, Input, Level, Room};
+use meridian_core::node::{HomeState, Input, Level, Room, Tenure};
 use meridian_core::types::{Refusal, Write};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,6 +39,8 @@ pub(super) struct OwnTenure {
     pub(super) shard: ShardId,
     id: u64,
     room: Room,
+    /// True if the driver holds each reply until its round is committed.
+    pub(super) has_rounds: bool,
 }
 
 impl OwnTenure {
@@ -64,7 +66,8 @@ impl Service {
             self.node.try_send(Input::WantHome(shard));
         }
         let home = |state: &HomeState| {
-            let own = OwnTenure { shard, id: state.tenure.id, room: state.tenure.room };
+            let Tenure { id, room, has_rounds, .. } = state.tenure;
+            let own = OwnTenure { shard, id, room, has_rounds };
             state
                 .tenure
                 .admits(clock::mono_ms())
@@ -94,11 +97,17 @@ impl Service {
         }
     }
 
-    /// Waits until a majority has all that this node shows now.
+    /// Waits until a majority has all that this node shows now. With rounds that is always so.
     ///
     /// # Errors
     /// The tenure has ended before that, so another home may have decided otherwise.
-    pub(super) async fn confirm(&self, OwnTenure { shard, id, .. }: OwnTenure) -> Result<(), ServiceError> {
+    pub(super) async fn confirm(
+        &self,
+        OwnTenure { shard, id, has_rounds, .. }: OwnTenure,
+    ) -> Result<(), ServiceError> {
+        if has_rounds {
+            return Ok(());
+        }
         let deltas = self.node.with_published(|published| published.replicas.vector(shard).deltas());
         let (mut states, mut verdict) = (self.node.queue_homes.of(shard).state.subscribe(), None);
         let decided = states.wait_for(|state| {

@@ -355,8 +355,15 @@ pub(crate) struct PopId(pub(super) u64);
 impl HomeCall {
     /// Creates an attempt.
     pub(super) fn new(job: Job, may_pass_on: bool) -> HomeCall {
+        HomeCall { pop: PopId::of(&job), job, may_pass_on }
+    }
+}
+
+impl PopId {
+    /// Draws the name of an attempt, if the job may pop or move elements.
+    pub(super) fn of(job: &Job) -> Option<PopId> {
         let pops = job.units.iter().flat_map(Unit::commands).any(|command| command.spec().has(Flag::Takes));
-        HomeCall { job, may_pass_on, pop: pops.then(|| PopId(RandomState::new().hash_one(()))) }
+        pops.then(|| PopId(RandomState::new().hash_one(())))
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn repeat<F: Future<Output = Result<Reply, ServiceError>>>(
 ) -> Result<Reply, ServiceError> {
     let began = Instant::now();
     if consistency.level.is_some() && matches!(refusal(&reply), Some(Refusal::Insufficient { .. })) {
-        levels::before_read(service, shard, consistency).await?;
+        levels::before_read(service, shard, false, consistency).await?;
         reply = send().await?;
     }
     let lacks_rights = |reply: &Reply| matches!(refusal(reply), Some(Refusal::RightsLacking { .. }));

@@ -1,7 +1,7 @@
 //! Messages between nodes, one target for each kind. The input is the message without its tag.
 
 use super::values::whole;
-use super::{Target, samples, strong};
+use super::{Target, samples, strong, votes};
 use meridian_core::base::codec::Encode as _;
 use meridian_core::causal::delta::FOOTPRINT_PER_BYTE_MAX;
 use meridian_core::message::Message;
@@ -22,12 +22,15 @@ const RELAY: u8 = 11;
 const CHANNEL: u8 = 12;
 const PROMISE: u8 = 13;
 const RIGHTS: u8 = 14;
+const VOTE: u8 = 15;
 
 /// Memory for deltas, which are read, written and read again.
 const DELTAS: u64 = 3 * FOOTPRINT_PER_BYTE_MAX as u64;
 const LISTS: u64 = 64;
 
-pub(super) const TARGETS: [Target; 15] = [
+pub(super) const TARGETS: [Target; 17] = [
+    Target { name: "message-vote", check: check::<VOTE>, seeds: seeds::<VOTE>, memory_per_byte: DELTAS },
+    Target { name: "row-vote", check: votes::row, seeds: votes::rows, memory_per_byte: DELTAS },
     Target { name: "message-rights", check: check::<RIGHTS>, seeds: seeds::<RIGHTS>, memory_per_byte: LISTS },
     Target {
         name: "message-promise",
@@ -92,6 +95,7 @@ pub fn target_of(message: &Message) -> &'static str {
         Message::Channel(_) => "message-channel",
         Message::Promise(_) => "message-promise",
         Message::Rights(_) => "message-rights",
+        Message::Vote(_) => "message-vote",
     }
 }
 

@@ -17,6 +17,7 @@ use std::path::Path;
 
 pub mod samples;
 mod values;
+mod votes;
 mod messages;
 mod rows;
 mod strong;

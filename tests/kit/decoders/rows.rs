@@ -175,6 +175,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-leftover",
             "row-indexed",
             "row-round",
+            "row-vote",
             "row-strong-header",
             "row-strong",
         ],

@@ -22,8 +22,8 @@ use meridian_core::causal::receipt::{Double, Receipt};
 use meridian_core::causal::version_vector::{AnchorRecord, VersionVector};
 use meridian_core::cluster::coordinator::{
     Ballot, BallotContent, ClusterCommand, ClusterMap, ClusterMember, CoordinatorMessage, Copies, Holders,
-    LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueMajority, QueueRegion, QueueRules,
-    Role, Site, VoterId, VoterState,
+    LeaderEntry, Lineage, MapStamp, NextHolders, Placement, Proposal, QueueAliases, QueueMajority,
+    QueueRegion, QueueRules, Role, Site, VoterId, VoterState,
 };
 use meridian_core::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use meridian_core::message::publication::{ChannelMessage, Publication};
@@ -440,14 +440,19 @@ pub fn messages() -> Vec<Message> {
             holders_since: 300,
         });
         let id = PollId { run: ORIGINS[0], number: 300, sent_ms: 1 << 40 };
-        let scopes = [PollScope::ChangedSince(300), PollScope::Shards(vec![ShardId(0), shard])];
+        let scopes = [
+            PollScope::ChangedSince(300),
+            PollScope::Shards(vec![ShardId(0), shard]),
+            PollScope::Committed(vec![shard]),
+        ];
         messages.extend(scopes.map(|scope| Message::Poll { id, scope }));
-        let report = |since: Option<u64>| {
+        let report = |(since, is_committed): (Option<u64>, bool)| {
             let replicas = replicas.to_vec();
             let is_intact = since.is_some();
             Message::Report(Report {
                 id,
                 since,
+                is_committed,
                 changes: 301,
                 wall_ms: 1 << 41,
                 epoch: 7,
@@ -456,7 +461,7 @@ pub fn messages() -> Vec<Message> {
                 replicas,
             })
         };
-        messages.extend([None, Some(300)].map(report));
+        messages.extend([(None, false), (None, true), (Some(300), false)].map(report));
     }
     messages.extend(asks().into_iter().map(|ask| Message::Ask { shard, id: request_id(), ask }));
     messages.extend(answers().into_iter().map(|answer| Message::Answer { shard, id: request_id(), answer }));
@@ -469,6 +474,12 @@ pub fn messages() -> Vec<Message> {
     messages.extend(strong::messages().into_iter().map(|message| Message::Strong(Box::new(message))));
     messages.extend(channel_messages().map(|message| Message::Channel(Box::new(message))));
     messages.extend(promise_messages().map(Message::Promise));
+    let with_rounds = |it: PromiseMessage| PromiseMessage {
+        request: PromiseRequest { has_rounds: true, ..it.request },
+        ..it
+    };
+    messages.extend(promise_messages().map(with_rounds).map(Message::Promise));
+    messages.extend(super::votes::messages().map(|message| Message::Vote(message.into())));
     messages.extend([None, Some(RightsNeed { wanted: 300, since: ClusterTime(9) })].map(rights_request));
     messages
 }
@@ -482,6 +493,7 @@ fn promise_messages() -> [PromiseMessage; 6] {
         deltas: 70_000,
         is_home: true,
         lacks_room: true,
+        has_rounds: false,
     };
     let contents = [
         PromiseContent::Ask,
@@ -580,6 +592,7 @@ fn map_with_leaders() -> ClusterMap {
     let shards = vec![Holders { nodes: [NodeId(1)].into(), half: 1, since: 3, next: None }; 32];
     map.placements.insert(placement_name(), Placement { copies: copies(), earlier: copies(), shards });
     map.queues = QueueRules {
+        aliases: QueueAliases(3),
         wanted: Some(QueueRegion { name: "us".into(), counts_alone: true }),
         majority: QueueMajority::Leaving("eu".into()),
         since: 7,
@@ -654,6 +667,7 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         ClusterCommand::CancelNamed(placement_name()),
         ClusterCommand::EnableStrong,
         ClusterCommand::DeleteNamed(placement_name()),
+        ClusterCommand::QueueAliases(QueueAliases(1)),
         ClusterCommand::RemoveAll { nodes: [NodeId(1), NodeId(9)].into(), accepts_loss: true, if_epoch },
     ];
     let deleted = [b"aa", b"zz"].map(|name| PlacementName::new(name).expect("a name")).into();

@@ -114,6 +114,7 @@ impl Simulation {
     /// Records that a damaged log has lost deltas, after this is durable. Before that, a restart
     /// could still recover them.
     pub(super) fn record_loss(&mut self, at: usize) {
+        self.lose_holder(at);
         self.forget_shown(at);
         self.forget_promises(at);
         self.lose_redis_writes(at);

@@ -59,6 +59,12 @@ pub struct Figures {
     pub queue_answers_in_region: u64,
     /// Answers that came from another home than the one before.
     pub queue_homes: u64,
+    /// Answers that have waited for a round.
+    pub queue_answers_in_rounds: u64,
+    /// Answers after the end of their era, which are not judged.
+    pub queue_answers_excused: u64,
+    /// Reads of the queue database at `quorum`.
+    pub queue_reads: u64,
     /// Batches with rows of a placement.
     pub placed_batches: u64,
     /// Batches of nodes outside of it.
@@ -170,6 +176,9 @@ impl Figures {
         self.queue_answers += other.queue_answers;
         self.queue_answers_in_region += other.queue_answers_in_region;
         self.queue_homes += other.queue_homes;
+        self.queue_answers_in_rounds += other.queue_answers_in_rounds;
+        self.queue_answers_excused += other.queue_answers_excused;
+        self.queue_reads += other.queue_reads;
         self.placed_batches += other.placed_batches;
         self.outside_batches += other.outside_batches;
         self.region_changes += other.region_changes;
@@ -258,8 +267,13 @@ impl fmt::Display for Figures {
         )?;
         write!(
             f,
-            "queue database: {} answers, {} in a region, {} homes; ",
-            self.queue_answers, self.queue_answers_in_region, self.queue_homes
+            "queue database: {} answers ({} excused), {} in rounds, {} in a region, {} homes, {} reads at quorum; ",
+            self.queue_answers,
+            self.queue_answers_excused,
+            self.queue_answers_in_rounds,
+            self.queue_answers_in_region,
+            self.queue_homes,
+            self.queue_reads
         )?;
         write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
         write!(f, "{} edits of documents, ", self.document_edits)?;

@@ -212,6 +212,7 @@ impl Simulation {
         }
         self.figures.replaced += 1;
         self.owe_acknowledged(at);
+        self.lose_holder(at);
         let machine = &mut self.machines[at];
         let confirmed = machine.durable.clone();
         machine.replace_disk(disk, damage);

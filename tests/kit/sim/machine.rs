@@ -9,6 +9,7 @@ use super::members::node_config;
 use crate::history::End;
 use meridian_core::base::id::{Dot, NodeId, OriginId, RequestId, ShardId};
 use meridian_core::base::shard_table::{ShardRanges, ShardTable};
+use meridian_core::message::queue_round::StoredVote;
 use meridian_core::node::{Config, Input, Node, Now, OpenError, Output, Room, Turn};
 use meridian_core::replica::Replica;
 use meridian_core::store::storage::{MemStorage, Storage};
@@ -141,6 +142,11 @@ impl Machine {
         self.node.replica(shard).unwrap_or(&self.unopened)
     }
 
+    /// Returns the vote on the queue databases of a shard that the disk has.
+    pub(super) fn vote(&self, shard: ShardId) -> Option<StoredVote> {
+        StoredVote::read(&self.disk, shard).expect("the disk can be read")
+    }
+
     /// True if requests wait for this machine, because it was paused.
     pub(super) fn is_asked(&self) -> bool {
         self.inbox.iter().any(|input| matches!(input, Input::Request { .. }))
@@ -182,10 +188,12 @@ impl Machine {
     }
 
     /// Returns the number of applied deltas, and the bytes of parked ones. The system shard may use
-    /// the disk's reserve and does not count.
+    /// the disk's reserve and does not count. Neither does a shard with an accepted round: its
+    /// space was checked before.
     fn received_from_peers(&self) -> (u64, usize) {
         let system = self.durable.ids().take_while(|shard| shard.placement().is_none()).last();
         let shards = self.durable.ids().filter(|shard| Some(*shard) != system);
+        let shards = shards.filter(|shard| self.vote(*shard).is_none_or(|vote| vote.round.deltas.is_empty()));
         let of = |shard| {
             let applied = self.node.replica(shard).map_or(0, |replica| replica.vector().deltas());
             (applied, self.node.parked_bytes(shard))

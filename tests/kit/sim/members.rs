@@ -93,6 +93,7 @@ impl Simulation {
                 }
                 if is_new && map.removed.values().any(|epoch| *epoch == map.epoch) {
                     self.forget_promises_of_removed(map);
+                    self.remove_holder(map);
                 }
             }
             Output::Send { message: Message::Coordinator(message), .. } => {

@@ -62,19 +62,6 @@ impl Simulation {
         }
     }
 
-    /// Takes note that a majority had a delta, by the word of a node.
-    pub(super) fn note_copied(&mut self, shard: ShardId, lineage: Lineage, dot: Dot) {
-        self.promises.copied.entry(shard).or_default().push((self.now_us, lineage, dot));
-    }
-
-    /// True if a node's reads at `quorum` must show a delta, which some node still lacks.
-    pub(super) fn is_promised(&self, at: usize, shard: ShardId, dot: Dot) -> bool {
-        let map = self.machines[at].map();
-        let mut copied = self.promises.copied.get(&shard).into_iter().flatten();
-        copied.any(|(_, lineage, copied)| (*lineage, *copied) == (map.lineage, dot))
-            && map.members.keys().any(|node| self.machines[index_of(*node)].has(shard, dot))
-    }
-
     /// Begins a read with a level now and then.
     pub(super) fn read_with_level(&mut self, at: usize) {
         if !self.is_ending && at < self.plan.data_nodes() && self.rng.rest.random_ratio(1, 8) {

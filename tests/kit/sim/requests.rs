@@ -137,6 +137,7 @@ fn code(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::Quarantined | Refusal::PolicyUnread => "quarantined",
         Refusal::Moved | Refusal::NoHome => "not_ready",
+        Refusal::StockBesideQueue => "spans_shards",
         Refusal::Purging => "overloaded",
         Refusal::ContextRequired => "context_required",
         Refusal::KeyMissing => "key_not_found",

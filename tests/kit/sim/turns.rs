@@ -220,6 +220,7 @@ impl Simulation {
         for (id, end) in self.machines[at].durable_pages(turns) {
             self.answer_page(id, end);
         }
+        self.answer_queue_clients(at, turns)?;
         self.sync_if_idle(at);
         Ok(())
     }
@@ -240,7 +241,9 @@ impl Simulation {
                 Output::Home { shard, state } if shard == self.queue_shard() => {
                     self.hear_of_home(at, state)?;
                 }
+                Output::KeptReply(reply) => self.hear_kept_reply(at, &reply)?,
                 Output::Waited { id, waited } if !self.options.only_history => {
+                    self.check_queue_read(at, id, waited)?;
                     self.check_waited(at, id, waited)?;
                 }
                 Output::Freshness(freshness) if !self.options.only_history => {
@@ -384,6 +387,7 @@ impl Simulation {
                 | Output::RepairAborted { .. }
                 | Output::Map(_)
                 | Output::Home { .. }
+                | Output::KeptReply(_)
                 | Output::Published(_)
                 | Output::PublicationDropped(_)
                 | Output::Freshness(_)

@@ -11,7 +11,7 @@ pub struct NodeId(pub u128);
 ///
 /// Therefore no dot is issued twice, even after a lost log tail, a wiped disk, a restored backup or
 /// a cloned image.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OriginId(pub u64);
 
 /// A fixed slice of the hashed key space: the unit of placement, causality and repair.

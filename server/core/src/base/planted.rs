@@ -179,8 +179,30 @@ pub enum Bug {
     UnitDivided,
     /// Queue databases: a candidate without a majority does not give its promises back.
     PromisesKept,
-    /// Queue databases: the reply to a removal waits for a majority.
-    RemovalHeldBack,
+    /// Queue databases: a home proposes the dots of a round again whose outcome is unknown.
+    RoundOriginReused,
+    /// Queue databases: a holder forgets its accepted round when it restarts.
+    RoundInMemory,
+    /// Queue databases: terms are ordered by their numbers alone.
+    TermWithoutEpoch,
+    /// Queue databases: a holder accepts a round without the deltas on which it depends.
+    BaseIgnored,
+    /// Queue databases: a new home drops the round that it has accepted.
+    RoundNotRepeated,
+    /// Queue databases: a new home repeats a round without its replies.
+    RepliesNotRepeated,
+    /// Queue databases: a read at the home does not wait for the open round.
+    ReadDuringRound,
+    /// Queue databases: a new home answers before a round of its term is committed.
+    NoOpeningRound,
+    /// Queue databases: a new disk or holder votes without copying the votes of the others.
+    VoteNotCopied,
+    /// Queue databases: a new disk copies votes while its forgotten answers still count.
+    LostVoteAsksAtOnce,
+    /// Queue databases: reads at a level and purges do not wait for open rounds.
+    OpenRoundUnread,
+    /// Queue databases: a holder that has switched still supports a home without rounds.
+    OldHomeSupported,
     /// Bounded counters: a decrement needs only a value that is high enough.
     SaleChecksValue,
     /// Bounded counters: a deletion does not fetch the rights of other nodes.

@@ -17,21 +17,24 @@
 //! | 12 | `Channel` | a client's publication, or a question whether it may be delivered | see the module `publication` |
 //! | 13 | `Promise` | a request to be the home of queue databases, its answer, or its end | see the module `promise` |
 //! | 14 | `Rights` | a request for rights to a bounded counter | a `Fresh` with a gift, or none |
+//! | 15 | `Vote` | the term and the round that a holder of queue databases has stored | see the module `queue_round` |
 
+mod poll;
 pub mod publication;
 pub mod promise;
+pub mod queue_round;
 pub mod rights_request;
 pub mod report_stream;
 
 use crate::base::codec::{self, DecodeError, Encode, Reader};
-use crate::base::id::{OriginId, ShardId};
-use crate::base::idempotency::KeyTimes;
+use crate::base::id::ShardId;
 use crate::base::version::VersionNotice;
 use crate::causal::delta::{Delta, decode_deltas, encode_deltas};
 use crate::causal::version_vector::VersionVector;
 use crate::cluster::coordinator::CoordinatorMessage;
 use crate::message::promise::PromiseMessage;
 use crate::message::publication::ChannelMessage;
+use crate::message::queue_round::VoteMessage;
 use crate::message::rights_request::RightsRequest;
 use crate::repair::{RepairRequest, RepairResponse};
 use crate::replica::delta_log::Rest;
@@ -39,6 +42,8 @@ use crate::strong::{StrongContent, StrongMessage};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+pub use poll::{PollId, PollScope, ReplicaReport, Report};
 
 /// A message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,66 +123,8 @@ pub enum Message {
     Promise(PromiseMessage),
     /// A request for rights to a bounded counter.
     Rights(Box<RightsRequest>),
-}
-
-/// The id of a poll.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PollId {
-    /// The run that polls.
-    pub run: OriginId,
-    /// The number of the poll in this run.
-    pub number: u64,
-    /// The time at which the poll was sent, in milliseconds of the run's monotonic clock.
-    pub sent_ms: u64,
-}
-
-/// The replicas that a poll asks for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PollScope {
-    /// The replicas that have changed. The number is `changes` of the last report that the sender
-    /// has taken, or 0 to ask for all replicas.
-    ChangedSince(u64),
-    /// The replicas of these shards, because a request waits for them.
-    Shards(Vec<ShardId>),
-}
-
-/// The answer to a poll.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
-    /// The id of the poll.
-    pub id: PollId,
-    /// The number in [`PollScope::ChangedSince`]. If it is 0, replicas that are missing here are
-    /// empty and in service. `None` if the poll asked for some shards.
-    pub since: Option<u64>,
-    /// The number of changes that the sender has made so far in this run.
-    pub changes: u64,
-    /// The sender's wall time, in milliseconds since 1970.
-    pub wall_ms: u64,
-    /// The epoch of the sender's cluster map.
-    pub epoch: u64,
-    /// True if the sender's disk once had everything that the cluster had acknowledged. False on a
-    /// disk that was empty when the node joined, until the node has copied the data.
-    pub is_intact: bool,
-    /// The times of idempotency keys that the sender has closed and settled.
-    pub key_times: KeyTimes,
-    /// The replicas that the poll asked for. Of [`PollScope::Shards`], only those that count for
-    /// consistency levels.
-    pub replicas: Vec<ReplicaReport>,
-}
-
-/// The durable state of a replica.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaReport {
-    /// The shard.
-    pub shard: ShardId,
-    /// The version vector; empty if the replica is out of service.
-    pub vector: VersionVector,
-    /// The short root of the Merkle tree; `None` if it is unknown or left out, or the replica is
-    /// out of service.
-    pub root: Option<u64>,
-    /// The epoch since which levels count the same holders of the shard, as far as the sender
-    /// knows.
-    pub holders_since: u64,
+    /// A vote on the writes to queue databases. It needs format 11.
+    Vote(Box<VoteMessage>),
 }
 
 /// The id of a request of a repair.
@@ -213,6 +160,7 @@ impl Message {
             | Message::Strong(_)
             | Message::Promise(_)
             | Message::Rights(_)
+            | Message::Vote(_)
             | Message::Channel(_) => None,
         }
     }
@@ -247,8 +195,7 @@ const RELAY: u8 = 11;
 const CHANNEL: u8 = 12;
 const PROMISE: u8 = 13;
 const RIGHTS: u8 = 14;
-/// Minimum number of bytes of an encoded [`ReplicaReport`].
-const REPLICA_REPORT_BYTES_MIN: usize = 4;
+const VOTE: u8 = 15;
 
 impl Encode for Message {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -305,6 +252,10 @@ impl Encode for Message {
                 out.push(RIGHTS);
                 request.encode(out);
             }
+            Message::Vote(message) => {
+                out.push(VOTE);
+                message.encode(out);
+            }
             Message::Promise(message) => {
                 out.push(PROMISE);
                 message.encode(out);
@@ -329,6 +280,7 @@ impl Encode for Message {
             REPORT => return Report::decode(input).map(Message::Report),
             VERSION => return VersionNotice::decode(input).map(Message::Version),
             RIGHTS => return Ok(Message::Rights(Box::new(RightsRequest::decode(input)?))),
+            VOTE => return Ok(Message::Vote(Box::new(VoteMessage::decode(input)?))),
             PROMISE => return PromiseMessage::decode(input).map(Message::Promise),
             STRONG => return Ok(Message::Strong(Box::new(StrongMessage::decode(input)?))),
             CHANNEL => return Ok(Message::Channel(Box::new(ChannelMessage::decode(input)?))),
@@ -369,104 +321,6 @@ impl Encode for Message {
     }
 }
 
-impl Encode for PollId {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.run.0.to_be_bytes());
-        codec::put_varint(out, self.number);
-        codec::put_varint(out, self.sent_ms);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(PollId { run: OriginId(input.u64()?), number: input.varint()?, sent_ms: input.varint()? })
-    }
-}
-
-const SHARDS: u8 = 0;
-const CHANGED_SINCE: u8 = 1;
-
-impl Encode for PollScope {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            PollScope::Shards(shards) => {
-                out.push(SHARDS);
-                codec::put_varint(out, shards.len() as u64);
-                shards.iter().for_each(|shard| shard.encode(out));
-            }
-            PollScope::ChangedSince(since) => {
-                out.push(CHANGED_SINCE);
-                codec::put_varint(out, *since);
-            }
-        }
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        match input.u8()? {
-            SHARDS => {
-                let shards: Vec<ShardId> = input.list(1)?;
-                codec::ascending(&shards, |shard| *shard, "poll: shards ascend")?;
-                Ok(PollScope::Shards(shards))
-            }
-            CHANGED_SINCE => input.varint().map(PollScope::ChangedSince),
-            tag => Err(DecodeError::Tag { what: "scope of a poll", tag }),
-        }
-    }
-}
-
-impl Encode for Report {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.id.encode(out);
-        out.push(u8::from(self.since.is_some()));
-        self.since.iter().for_each(|since| codec::put_varint(out, *since));
-        codec::put_varint(out, self.changes);
-        codec::put_varint(out, self.wall_ms);
-        codec::put_varint(out, self.epoch);
-        out.push(u8::from(self.is_intact));
-        self.key_times.encode(out);
-        codec::put_varint(out, self.replicas.len() as u64);
-        self.replicas.iter().for_each(|replica| replica.encode(out));
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let id = PollId::decode(input)?;
-        let since = match input.u8()? {
-            SHARDS => None,
-            CHANGED_SINCE => Some(input.varint()?),
-            tag => return Err(DecodeError::Tag { what: "scope of a report", tag }),
-        };
-        let (changes, wall_ms, epoch) = (input.varint()?, input.varint()?, input.varint()?);
-        let is_intact = match input.u8()? {
-            0 => false,
-            1 => true,
-            tag => return Err(DecodeError::Tag { what: "state of a disk", tag }),
-        };
-        let key_times = KeyTimes::decode(input)?;
-        let replicas: Vec<ReplicaReport> = input.list(REPLICA_REPORT_BYTES_MIN)?;
-        codec::ascending(&replicas, |replica| replica.shard, "report: shards ascend")?;
-        Ok(Report { id, since, changes, wall_ms, epoch, is_intact, key_times, replicas })
-    }
-}
-
-impl Encode for ReplicaReport {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.shard.encode(out);
-        self.vector.encode(out);
-        out.push(u8::from(self.root.is_some()));
-        out.extend(self.root.iter().flat_map(|root| root.to_be_bytes()));
-        codec::put_varint(out, self.holders_since);
-    }
-
-    fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let shard = ShardId::decode(input)?;
-        let vector = VersionVector::decode(input)?;
-        let root = match input.u8()? {
-            0 => None,
-            1 => Some(input.u64()?),
-            tag => return Err(DecodeError::Tag { what: "root", tag }),
-        };
-        Ok(ReplicaReport { shard, vector, root, holders_since: input.varint()? })
-    }
-}
-
 impl Encode for Rest {
     fn encode(&self, out: &mut Vec<u8>) {
         out.push(match self {
@@ -503,6 +357,7 @@ mod tests {
     use super::*;
     use crate::base::hlc::Hlc;
     use crate::base::id::{Dot, OriginId, Seq};
+    use crate::base::idempotency::KeyTimes;
     use crate::base::name::{Bucket, ContentType, Key, Member};
     use crate::base::path::Path;
     use crate::causal::cell::{Head, Register, RunningTotal, SlotId, SlotSeen};
@@ -683,7 +538,7 @@ mod tests {
             let is_intact = root.is_some();
             let key_times = KeyTimes { closed_ms: 1 << 41, settled_ms: 7 };
             let report =
-                Report { id, since, changes: 301, wall_ms: 1 << 41, epoch: 9, is_intact, key_times, replicas };
+                Report { id, since, is_committed: !is_intact, changes: 301, wall_ms: 1 << 41, epoch: 9, is_intact, key_times, replicas };
             for scope in [PollScope::ChangedSince(300), PollScope::Shards(alloc::vec![shard])] {
                 let poll = Message::Poll { id, scope };
                 prop_assert_eq!(Message::from_bytes(&poll.to_bytes()), Ok(poll));

@@ -32,6 +32,8 @@ pub struct PromiseRequest {
     pub is_home: bool,
     /// True if it refuses writes for lack of space, and needs nearly full disks to keep up.
     pub lacks_room: bool,
+    /// True if it commits its writes in rounds. Only a node that has switched to format 11 does.
+    pub has_rounds: bool,
 }
 
 /// The content of a [`PromiseMessage`].
@@ -74,17 +76,20 @@ const PROMISE: u8 = 2;
 const REDIRECT: u8 = 3;
 const RELEASE: u8 = 4;
 const WANT: u8 = 5;
+/// The byte before the tag, if the request has rounds.
+const HAS_ROUNDS: u8 = 6;
 
 impl Encode for PromiseMessage {
     fn encode(&self, out: &mut alloc::vec::Vec<u8>) {
-        let PromiseRequest { run, asked_ms, holders_since, majority_since, deltas, is_home, lacks_room } =
-            self.request;
+        let PromiseRequest { run, asked_ms, holders_since, majority_since, deltas, .. } = self.request;
+        let PromiseRequest { is_home, lacks_room, has_rounds, .. } = self.request;
         self.shard.encode(out);
         out.extend(run.0.to_be_bytes());
         [asked_ms, holders_since, majority_since, deltas]
             .into_iter()
             .for_each(|number| codec::put_varint(out, number));
         out.extend([is_home, lacks_room].map(u8::from));
+        out.extend(has_rounds.then_some(HAS_ROUNDS));
         match self.content {
             PromiseContent::Ask => out.push(ASK),
             PromiseContent::Want => out.push(WANT),
@@ -103,7 +108,7 @@ impl Encode for PromiseMessage {
     fn decode(input: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let node = |input: &mut Reader<'_>| input.array().map(|bytes| NodeId(u128::from_be_bytes(bytes)));
         let shard = ShardId::decode(input)?;
-        let request = PromiseRequest {
+        let mut request = PromiseRequest {
             run: OriginId(input.u64()?),
             asked_ms: input.varint()?,
             holders_since: input.varint()?,
@@ -111,8 +116,13 @@ impl Encode for PromiseMessage {
             deltas: input.varint()?,
             is_home: input.flag()?,
             lacks_room: input.flag()?,
+            has_rounds: false,
         };
-        let content = match input.u8()? {
+        let mut tag = input.u8()?;
+        if tag == HAS_ROUNDS {
+            (request.has_rounds, tag) = (true, input.u8()?);
+        }
+        let content = match tag {
             ASK => PromiseContent::Ask,
             WANT => PromiseContent::Want,
             PROMISE => PromiseContent::Promise {

@@ -144,6 +144,7 @@ mod tests {
         Message::Report(Report {
             id,
             since: None,
+            is_committed: false,
             changes,
             wall_ms,
             epoch,

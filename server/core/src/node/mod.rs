@@ -28,8 +28,8 @@ mod upkeep;
 mod rights;
 mod clients;
 mod queues;
+mod tick;
 
-use crate::base::expiry::WRONG_MS;
 use crate::base::hlc::Clock;
 use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::idempotency::ReceiptChange;
@@ -38,7 +38,7 @@ use crate::base::planted::PLANTED_BUGS;
 use crate::causal::delta::Delta;
 use crate::cluster::coordinator::Coordinator;
 use crate::cluster::room::BusyWorkers;
-use crate::message::Message;
+use crate::message::{Message, PollScope};
 use crate::replica::{Draft, Replica};
 use crate::store::rows::{self, KeyRef, Origins};
 use crate::store::storage::{Batch, Disk, Overlay, Read, StorageError};
@@ -68,6 +68,7 @@ pub use cluster::version::Versions;
 pub use config::Config;
 use queues::QueueHomes;
 pub use queues::tenure::{HomeState, Tenure};
+pub use queues::writes::{QueueDraft, RoundStart, RoundTicket};
 use recovery::repairs::Repairs;
 use recovery::sources::Sources;
 use replication::catch_up::CatchUp;
@@ -78,7 +79,7 @@ use replication::relay::{EarlyPolls, FreshDeltas};
 use rights::demands::Demands;
 use rights::order::{OpenOrder, OrderEnd};
 use rights::settling::Settling;
-pub use seam::{Figures, Input, Now, OpenError, Output, Turn};
+pub use seam::{Figures, Gauges, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shards};
 
 /// One running node.
@@ -168,7 +169,7 @@ impl Node {
         let membership = Membership::new(&config, coordinator, rows::get_strangers(disk)?);
         let key_window = KeyWindow::new(config.key_window_ms, rows::get_floor(disk)?, planted);
         let mut node = Node {
-            homes: QueueHomes::new(config.shards, origin),
+            homes: QueueHomes::open(disk, &config, origin, membership.is_intact())?,
             settling: Settling::open(disk, planted)?,
             demands: Demands::default(),
             order: OpenOrder::default(),
@@ -312,6 +313,9 @@ impl Node {
             Message::Strong(message) => {
                 self.on_strong(step, |strong, step| strong.message(step, from, *message))?;
             }
+            Message::Poll { id, scope: PollScope::Committed(shards) } => {
+                self.homes.hold_poll(step.now, (from, id), shards, &self.membership, &self.shards);
+            }
             Message::Poll { id, scope } => {
                 if self.membership.other_region(from).is_some() {
                     self.early_polls.keep(step.now, from, id, &scope, self.shards.ranges());
@@ -323,7 +327,12 @@ impl Node {
                 let request = self.channels.message(step.now.mono_ms, from, *message, &self.membership);
                 self.turn.outputs.extend(request);
             }
-            Message::Promise(message) => self.hear_promise(from, message),
+            Message::Promise(message) => {
+                self.elect(message.shard, |election, facts, outputs| {
+                    election.hear(facts, from, message, outputs)
+                });
+            }
+            Message::Vote(message) => self.hear_vote(step, from, *message)?,
             Message::Rights(request) => self.give_rights(step, from, request)?,
             Message::Version(notice) => {
                 self.versions.hear(self.membership.map(), from, notice);
@@ -335,49 +344,11 @@ impl Node {
         Ok(())
     }
 
-    /// Does everything that is due.
-    fn tick(&mut self, step: Step<'_>) -> Result<(), StorageError> {
-        let now = step.now;
-        let time = self.cluster_time(now);
-        // A wrong clock may have left times in the future.
-        if self.agreed_time(now).is_some() {
-            self.clock.correct(self.cluster_clock.wall_ms(now), WRONG_MS);
-            self.key_window.correct(now, time, &mut self.turn);
-            let wrong_ms = self.key_window.latest_ms(time) + WRONG_MS;
-            self.strong.iter_mut().for_each(|strong| strong.correct_cut(time, wrong_ms));
-        }
-        if self.cluster_clock.confirmed_time(now).is_some() {
-            self.membership.correct_times(time);
-        }
-        self.decide_with(step, |coordinator| {
-            coordinator.set_time(time);
-            coordinator.tick(now.mono_ms);
-        })?;
-        self.tell_strong(step, |strong, _| strong.tick(now.mono_ms))?;
-        self.versions.tick(self.membership.map(), now.mono_ms);
-        if let Some(leader) = self.membership.coordinator().filter(|own| own.leads().is_some()) {
-            self.versions.lead(leader.map(), self.key_window.latest_ms(self.cluster_time(now)));
-        }
-        self.poll_due(now)?;
-        self.settling.review(self.shards.ranges(), &self.membership);
-        self.settling.advance(now.mono_ms, &self.membership, &self.polls);
-        self.demands.forget_old(now.mono_ms);
-        self.early_polls.forget_old(now);
-        self.waits_due(now);
-        self.advance_homes(true);
-        self.catch_up.forget_caught_up(&self.shards, &self.membership);
-        self.pull_due(now);
-        self.repairs_due(step)?;
-        self.scrub_due(now);
-        self.erase_due(step)?;
-        self.readiness_due(now.mono_ms);
-        Ok(())
-    }
-
     /// Ends the turn. The shell writes the batch, syncs the disk, and only then delivers the
     /// outputs.
     pub fn end_turn(&mut self) -> Turn {
         assert!(self.turn.batch.is_kept(), "a step has left half of its changes in the batch");
+        assert!(self.homes.draft.is_none(), "a turn ends within a round");
         for to in self.versions.end_turn(self.applied > 0, &mut self.turn.batch) {
             let message = Message::Version(self.versions.notice(self.map()));
             self.turn.outputs.push(Output::Send { to, message });
@@ -386,8 +357,10 @@ impl Node {
         self.shards.report_dropped(&mut self.turn);
         self.end_strong();
         self.end_coordination();
+        self.homes.release_polls(&self.shards, &mut self.polls);
         self.end_polls();
         self.end_turn_of_waits();
+        self.homes.end_turn(&self.membership, &mut self.turn, self.config.planted);
         self.end_channels();
         self.settling.write(&mut self.turn.batch, self.applied > 0);
         if self.applied != self.applied_written {
@@ -402,6 +375,15 @@ impl Node {
             assert!(is_current, "the jobs of {shard:?} do not follow from its state");
         }
         core::mem::take(&mut self.turn)
+    }
+
+    /// Takes the reply to the request or batch of the last step out of the turn, so that it can
+    /// wait for its round.
+    pub fn take_reply(&mut self) -> Reply {
+        match self.turn.outputs.pop() {
+            Some(Output::Reply { reply, .. }) => reply,
+            other => panic!("the last step has no reply, but {other:?}"),
+        }
     }
 
     /// Writes the Merkle trees into the turn's batch, so that the next start need not count all
@@ -438,9 +420,10 @@ impl Node {
         self.shards.get(shard).map(|shard| &shard.replica)
     }
 
-    /// Returns the size of the logs in bytes. Shards whose rows are not counted yet are left out.
-    pub fn log_bytes(&self) -> u64 {
-        self.shards.values().filter_map(|shard| shard.replica.log_bytes()).sum()
+    /// Returns the figures for the metrics.
+    pub fn gauges(&self) -> Gauges {
+        let log_bytes = self.shards.values().filter_map(|shard| shard.replica.log_bytes()).sum();
+        Gauges { log_bytes, deltas_cut: self.deltas_cut, publications_dropped: self.channels.dropped }
     }
 
     /// Returns the size of the deltas parked for a shard, in bytes.

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 
 /// The state of the node before some writes. The batch and the written replicas have savepoints of
 /// their own.
+#[derive(Clone, Debug)]
 pub(crate) struct BeforeWrites {
     clock: Clock,
     origins: usize,
@@ -23,6 +24,11 @@ impl BeforeWrites {
         node.turn.batch.set_savepoint();
         let (origins, fresh) = (node.origins.len(), node.fresh.count());
         BeforeWrites { clock: node.clock, origins, applied: node.applied, fresh, shards: SmallVec::new() }
+    }
+
+    /// Returns the number of fresh deltas before the writes.
+    pub(crate) fn fresh(&self) -> usize {
+        self.fresh
     }
 
     /// Sets the savepoint that a write to a shard needs.

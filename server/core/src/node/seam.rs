@@ -8,6 +8,7 @@ use crate::cluster::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use crate::cluster::room::Room;
 use crate::message::Message;
 use crate::message::publication::Publication;
+use crate::message::queue_round::KeptReply;
 use crate::store::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::collections::BTreeSet;
@@ -210,6 +211,9 @@ pub enum Output {
         /// The knowledge.
         state: HomeState,
     },
+    /// A reply of a committed round, for a client's node that may have missed it. To be kept for a
+    /// while.
+    KeptReply(KeptReply),
     /// The answer to a command of an operator.
     Commanded {
         /// The id of the command.
@@ -413,4 +417,15 @@ pub struct Figures {
     pub deltas: u64,
     /// Duration in milliseconds.
     pub ms: u64,
+}
+
+/// Figures of a running node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gauges {
+    /// Size of the logs in bytes. Shards whose rows are not counted yet are left out.
+    pub log_bytes: u64,
+    /// Number of deltas that this run has cut off the logs.
+    pub deltas_cut: u64,
+    /// Number of peers' publications that this run had no memory to hold.
+    pub publications_dropped: u64,
 }

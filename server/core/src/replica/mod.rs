@@ -146,8 +146,8 @@ pub struct Replica {
     indexed_to: Vec<u8>,
     /// Number of dropped increments that the shell has not been told of.
     dropped_increments: u64,
-    /// The earlier state, while a transaction may still undo its deltas.
-    savepoint: Option<Savepoint>,
+    /// The earlier states, while a round or a transaction may still undo its deltas.
+    savepoints: Vec<Savepoint>,
 }
 
 /// The progress of purging the oldest range tombstone.
@@ -236,7 +236,7 @@ impl Replica {
             dropped_increments: 0,
             first_leftover: (!vector.is_empty() || frozen).then(Vec::new),
             indexed_to: Vec::new(),
-            savepoint: None,
+            savepoints: Vec::new(),
             shard,
             config,
             author,

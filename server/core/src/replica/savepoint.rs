@@ -5,6 +5,7 @@
 //! are leftovers, and the live rows of range tombstones.
 
 use super::{PurgeProgress, Replica};
+use crate::base::id::OriginId;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{Anchors, VersionVector};
 use crate::store::merkle::NodeIndex;
@@ -16,6 +17,7 @@ use smallvec::SmallVec;
 /// The state to which a replica can return.
 #[derive(Clone, Debug)]
 pub(super) struct Savepoint {
+    author: OriginId,
     vector: VersionVector,
     frontier: Frontier,
     log_bytes: i64,
@@ -29,7 +31,9 @@ pub(super) struct Savepoint {
 impl Replica {
     /// Sets a savepoint. Only [`Replica::apply`] may change the replica until it ends.
     pub(crate) fn set_savepoint(&mut self) {
+        assert!(self.savepoints.len() < 2, "{:?} has a savepoint beside a round and a unit", self.shard);
         let savepoint = Savepoint {
+            author: self.author,
             vector: self.vector.clone(),
             frontier: self.frontier.clone(),
             log_bytes: self.log_bytes,
@@ -37,16 +41,28 @@ impl Replica {
             checked: Vec::new(),
             lists: None,
         };
-        assert!(self.savepoint.replace(savepoint).is_none(), "{:?} has two savepoints", self.shard);
+        self.savepoints.push(savepoint);
     }
 
-    /// Ends the savepoint, with or without the deltas since then.
+    /// Lets this node make its deltas under another origin, until the savepoint ends.
+    pub(crate) fn write_as(&mut self, origin: OriginId) {
+        assert!(!self.savepoints.is_empty(), "{:?} would keep {origin:?} as its author", self.shard);
+        self.author = origin;
+    }
+
+    /// Ends the last savepoint, with or without the deltas since then.
     pub(crate) fn end_savepoint(&mut self, keeps: bool) {
-        let savepoint = self.savepoint.take().expect("a savepoint was set");
+        let savepoint = self.savepoints.pop().expect("a savepoint was set");
+        let Savepoint { author, vector, frontier, log_bytes, leaves, checked, lists } = savepoint;
+        self.author = author;
         if keeps {
+            if let Some(outer) = self.savepoints.last_mut() {
+                outer.leaves.extend(leaves);
+                outer.checked.extend(checked);
+                outer.lists = outer.lists.take().or(lists);
+            }
             return;
         }
-        let Savepoint { vector, frontier, log_bytes, leaves, checked, lists } = savepoint;
         (self.vector, self.frontier, self.log_bytes) = (vector, frontier, log_bytes);
         leaves.into_iter().for_each(|(leaf, by)| self.tree.add(leaf, by.wrapping_neg()));
         if let Some((tree, _)) = &mut self.check {
@@ -60,7 +76,7 @@ impl Replica {
     /// Saves what a delta is about to change. `changes_lists` is true if it adds an anchor, a
     /// range tombstone or a wipe.
     pub(super) fn save_before(&mut self, tally: &Tally, changes_lists: bool) {
-        let Some(savepoint) = &mut self.savepoint else { return };
+        let Some(savepoint) = self.savepoints.last_mut() else { return };
         savepoint.leaves.extend_from_slice(&tally.leaves);
         savepoint.checked.extend(&tally.checked);
         if changes_lists && savepoint.lists.is_none() {
@@ -69,10 +85,10 @@ impl Replica {
         }
     }
 
-    /// Returns the number of range tombstones that count for their limit. Those since the savepoint
-    /// do not: no purge could make room for the rest of their transaction.
+    /// Returns the number of range tombstones that count for their limit. Those since the last
+    /// savepoint do not: no purge could make room for the rest of their transaction.
     pub(super) fn counted_tombstones(&self) -> usize {
-        let saved = self.savepoint.as_ref().and_then(|savepoint| savepoint.lists.as_ref());
+        let saved = self.savepoints.last().and_then(|savepoint| savepoint.lists.as_ref());
         saved.map_or(&self.range_tombstones, |(_, tombstones, _)| tombstones).iter().count()
     }
 }

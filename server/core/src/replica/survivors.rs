@@ -51,8 +51,9 @@ impl Replica {
         })
     }
 
-    /// True if a retained delta can be applied now.
-    pub(super) fn can_replay(
+    /// True if a retained delta or that of a committed round can be applied now. No repair may be
+    /// able to bring those.
+    pub(crate) fn can_replay(
         &self,
         disk: &dyn Read,
         origins: &Origins,

@@ -95,6 +95,9 @@ pub enum Refusal {
     /// A command, MULTI or script writes too much to a queue database.
     #[error("too much data: a command, MULTI or script may write 16 MiB to a queue database")]
     UnitTooLarge,
+    /// An atomic batch writes to a queue database, and to a bounded counter of another bucket.
+    #[error("an atomic batch cannot write both a queue database and a bounded counter of another bucket")]
+    StockBesideQueue,
     /// The write creates a key, and the replica that stores the bucket's policy is out of service.
     #[error("cannot read the bucket's policy: name the type with ?type=, or use another node")]
     PolicyUnread,

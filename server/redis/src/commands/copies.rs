@@ -44,6 +44,7 @@ pub(crate) fn move_key(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
 
 /// Copies a key with its expiry time. Returns false if it is absent, or if the target stays.
 fn copy_to(call: &mut Call<'_>, source: &Name, to: u8, target: &Name, replaces: bool) -> Result<bool, Error> {
+    let to = call.aliases.resolve(to);
     if to == call.database && source.key == target.key {
         return Err(Error::of("ERR source and destination objects are the same"));
     }

@@ -27,7 +27,9 @@ pub(crate) fn flush(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outco
     }
     let own = call.database;
     let mut databases = if is(&words[0], "flushall") { 0..DATABASES } else { own..own + 1 };
-    databases.clone().try_for_each(|database| call.terms.check(database, b"", true))?;
+    // The client's node flushes the queue databases that have aliases afterwards.
+    let mut flushed = databases.clone().flat_map(|database| [database, call.aliases.resolve(database)]);
+    flushed.try_for_each(|database| call.terms.check(database, b"", true))?;
     let mut room = (FLUSH_STEP_KEYS, FLUSH_STEP_ITEMS);
     let outcome = databases.try_for_each(|database| {
         call.database = database;

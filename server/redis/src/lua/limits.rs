@@ -69,6 +69,11 @@ pub(super) fn within<T>(time: &mut ScriptTime, run: impl FnOnce() -> T) -> std::
     REACHED.take().map_or(Ok(result), Err)
 }
 
+/// True while a script runs on this thread.
+pub fn is_running() -> bool {
+    CHECK_AT.get() != Duration::MAX
+}
+
 /// Counts time that another thread or the disk has taken for the running script, if there is one.
 pub fn charge(time: Duration) {
     if CHECK_AT.get() != Duration::MAX {

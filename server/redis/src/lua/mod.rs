@@ -11,6 +11,6 @@ mod machine;
 #[cfg(test)]
 mod tests;
 
-pub use limits::{ScriptTime, TIME_USUAL, charge, reached_limit};
+pub use limits::{ScriptTime, TIME_USUAL, charge, is_running, reached_limit};
 pub use machine::{rehearse, run};
 pub use script::{Script, ScriptCache};

@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use meridian_api::error::Code;
 use meridian_api::leaders::{AUTO, REGION};
 use meridian_api::{input, strong};
-use meridian_core::cluster::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX, QueueRegion};
+use meridian_core::cluster::coordinator::{Copies, LEADERS_MAX, MEMBERS_MAX, QueueAliases, QueueRegion};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -151,10 +151,16 @@ pub(in crate::http) async fn queues(
         }
         Method::POST => {
             let mut parameters =
-                check_change(exchange, body, &["region", "level", "force", "dry_run"]).await?;
-            let wanted = queue_region(&mut parameters)?;
+                check_change(exchange, body, &["region", "level", "force", "databases", "dry_run"]).await?;
+            let (wanted, aliases) = (queue_region(&mut parameters)?, queue_aliases(&mut parameters)?);
             let (is_forced, is_dry_run) = (parameters.flag("force")?, parameters.flag("dry_run")?);
-            Ok(json(&service.place_queues(caller, wanted, is_forced, is_dry_run).await?))
+            Ok(json(&match aliases {
+                None => service.place_queues(caller, wanted, is_forced, is_dry_run).await?,
+                Some(_) if wanted.is_some() || is_forced => {
+                    return Err(invalid("`databases` goes without `region` and `force`: send two requests"));
+                }
+                Some(aliases) => service.alias_queues(caller, aliases, is_dry_run).await?,
+            }))
         }
         _ => Err(ApiError::method("GET, HEAD, POST")),
     }
@@ -174,6 +180,18 @@ pub(in crate::http) fn queue_region(parameters: &mut Parameters) -> Result<Optio
         Some(None) => Err(invalid("`region` must be the name of a region, like eu")),
         Some(Some(name)) => Ok(Some(QueueRegion { name, counts_alone })),
     }
+}
+
+/// Takes the parameter `databases`.
+pub(in crate::http) fn queue_aliases(parameters: &mut Parameters) -> Result<Option<QueueAliases>, ApiError> {
+    let Some(list) = parameters.text("databases")? else { return Ok(None) };
+    let mut aliases = QueueAliases::default();
+    for word in list.split(',').filter(|_| !list.trim().eq_ignore_ascii_case("none")) {
+        let bit = word.trim().parse().ok().and_then(|number| 1_u16.checked_shl(number));
+        aliases.0 |=
+            bit.ok_or_else(|| invalid("`databases` must be numbers from 0 to 15, like 0 or 0,1, or `none`"))?;
+    }
+    Ok(Some(aliases))
 }
 
 /// Lets this node serve without the data for which it waits.

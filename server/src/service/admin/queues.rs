@@ -5,12 +5,17 @@ use super::survey::Survey;
 use crate::auth::{Caller, Right, audit};
 use crate::node::clock;
 use crate::service::error::ServiceError;
+use crate::service::request::{CallOptions, Consistency};
 use crate::service::state::Service;
 use meridian_api::cluster::MembersChange;
 use meridian_api::error::Code;
 use meridian_api::queues::QueueDatabases;
-use meridian_core::cluster::coordinator::{ClusterCommand, ClusterMap, QueueRegion, QueueRules};
+use meridian_core::base::name::Bucket;
+use meridian_core::cluster::coordinator::{
+    ClusterCommand, ClusterMap, QueueAliases, QueueRegion, QueueRules,
+};
 use meridian_core::node::{Level, Waited};
+use meridian_core::types::Refusal;
 
 impl Service {
     /// Returns the region, the level and the homes.
@@ -45,6 +50,51 @@ impl Service {
             return Ok(MembersChange { epoch: map.epoch, effect });
         }
         let changed = audit::act(caller, "place queues", &target, self.node.change_members(command)).await;
+        Ok(MembersChange { epoch: changed.map_err(|error| refusal_in(&map, error))?, effect })
+    }
+
+    /// Sets the numbers that stand for queue databases. A dry run only says what would happen.
+    pub(crate) async fn alias_queues(
+        &self,
+        caller: &Caller,
+        aliases: QueueAliases,
+        is_dry_run: bool,
+    ) -> Result<MembersChange, ServiceError> {
+        caller.may(Right::Admin)?;
+        self.check_filled()?;
+        let (map, mut effect) = (map(self)?, describe_aliases(aliases));
+        if map.queues.aliases == aliases {
+            return Ok(MembersChange { epoch: map.epoch, effect });
+        } else if !self.node.membership().version().has_format(11) {
+            return Err(Refusal::NotSwitched("`--databases`").into());
+        }
+        let survey = Survey::take(self).await;
+        if let Some(absent) = map.members.keys().find(|node| !survey.details.contains_key(node)) {
+            let detail = format!(
+                "{} does not answer, and its clients would go on with other databases: start it, or remove it",
+                survey.name(*absent)
+            );
+            return Err(ServiceError::new(Code::MembersConflict, detail));
+        }
+        let consistency = Consistency { level: Some(Level::All), ..Consistency::default() };
+        for number in aliases.numbers().filter(|number| map.queues.aliases.resolve(*number) == *number) {
+            if self
+                .has_keys(&Bucket::of_database(number), CallOptions { consistency, ..CallOptions::default() })
+                .await?
+            {
+                let detail = format!(
+                    "database {number} has keys, which clients would no longer see: save them with `meridian export \
+                     redis-{number}`, and delete them with FLUSHDB"
+                );
+                return Err(ServiceError::new(Code::MembersConflict, detail));
+            }
+        }
+        effect += ". All Redis connections are closed once";
+        if is_dry_run {
+            return Ok(MembersChange { epoch: map.epoch, effect });
+        }
+        let change = self.node.change_members(ClusterCommand::QueueAliases(aliases));
+        let changed = audit::act(caller, "alias queues", &describe_aliases(aliases), change).await;
         Ok(MembersChange { epoch: changed.map_err(|error| refusal_in(&map, error))?, effect })
     }
 
@@ -106,12 +156,24 @@ fn describe(wanted: Option<&QueueRegion>) -> String {
     }
 }
 
+fn describe_aliases(aliases: QueueAliases) -> String {
+    let meanings = aliases
+        .numbers()
+        .map(|number| format!("{number} means the queue database {}", aliases.resolve(number)));
+    if aliases.is_empty() {
+        "the numbers 0 to 15 mean their own databases".into()
+    } else {
+        format!("the number {}", Vec::from_iter(meanings).join(", and "))
+    }
+}
+
 /// Returns the queue databases as a survey shows them.
 pub(super) fn view(survey: &Survey) -> QueueDatabases {
     let (rules, mut view) = (&survey.map.queues, QueueDatabases::default());
     view.region = rules.wanted.as_ref().map(|region| region.name.clone());
     view.level = level(rules.wanted.as_ref()).into();
     view.changing = rules.majority.region().filter(|_| rules.majority.is_changing()).map(String::from);
+    view.databases = rules.aliases.numbers().collect();
     let homes = survey.details.iter().filter(|(_, details)| !details.queue_homes.is_empty());
     view.homes = homes.map(|(node, details)| (survey.name(*node), details.queue_homes.clone())).collect();
     view

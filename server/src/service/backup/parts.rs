@@ -190,7 +190,7 @@ impl Service {
         if let Route::Forward(nodes) = self.route(caller, &options, &ShardCall(shard)).await? {
             return self.forward_part(&options, nodes, PeerCall::BackupShard(shard)).await;
         }
-        levels::before_read(self, shard, &options.consistency).await?;
+        levels::before_read(self, shard, true, &options.consistency).await?;
         let (published, now) = (self.node.published(), self.node.cluster_time());
         // A node deletes its copy only after it has stopped serving it.
         if !self.serves(shard) {

@@ -49,7 +49,7 @@ impl Service {
         shards.remove(&self.shards.system());
         let settle = |shard| async move {
             levels::check_reachable(self, shard, &consistency)?;
-            let has_fetched = levels::before_read(self, shard, &consistency).await.is_ok();
+            let has_fetched = levels::before_read(self, shard, false, &consistency).await.is_ok();
             let is_copied = |reached| !matches!(reached, Reached::Unconfirmed { .. });
             Ok::<_, ServiceError>(
                 has_fetched && is_copied(levels::after_write(self, shard, &consistency).await),

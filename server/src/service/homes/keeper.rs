@@ -133,7 +133,7 @@ impl Service {
     async fn next_ranking(&self, known: Option<&HomeRanking>, fitness: Fitness) -> HomeRanking {
         loop {
             self.peers.announce(fitness);
-            self.homes.popped.forget_old(clock::mono_ms());
+            self.node.popped.forget_old(clock::mono_ms());
             if let Some(ranking) = self.ranking().filter(|ranking| Some(ranking) != known) {
                 return ranking;
             }

@@ -2,7 +2,6 @@
 //!
 //! A job holds the view with which it began. So a view that nobody holds has no job left.
 
-use super::popped::PoppedReplies;
 use arc_swap::ArcSwap;
 use meridian_core::cluster::homes::{Fitness, HomeView};
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -21,7 +20,6 @@ pub(in crate::service) struct Homes {
     /// The time until which writes wait for another home if the disk is full, in milliseconds; 0 if
     /// no node would take over.
     pub(in crate::service) holds_until_ms: AtomicU64,
-    pub(in crate::service) popped: PoppedReplies,
 }
 
 /// The terms on which this node runs jobs.

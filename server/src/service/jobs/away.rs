@@ -2,6 +2,7 @@
 
 use super::here::first_shard;
 use super::memory::wait_for_memory;
+use super::queues::HomeSearch;
 use super::refused::{fail_units, must_return};
 use super::written::WrittenShards;
 use crate::net::pool::Reservation;
@@ -18,13 +19,14 @@ use crate::service::waiting_jobs::Relayed;
 use futures_util::future::try_join_all;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::base::id::{NodeId, ShardId};
-use meridian_core::base::name::Bucket;
 use meridian_core::cluster::homes::{HomeScope, ReachedNode, holders};
+use meridian_redis::command::Command;
 use meridian_redis::division::Divider;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -37,7 +39,8 @@ const PART_REPLY_BYTES_MAX: usize = 64 << 20;
 
 impl Service {
     /// Runs units from the front of a job, at least one, and removes them from it. Returns their
-    /// replies. Those that cannot run now get `TRYAGAIN`. `memory` counts the replies.
+    /// replies. Those that cannot run now get `LOADING` or `TRYAGAIN`. `memory` counts the replies.
+    /// Once the job `is_abandoned`, it waits no longer for the home of a queue database.
     ///
     /// # Errors
     /// The outcome of the job is unknown.
@@ -46,18 +49,32 @@ impl Service {
         job: &mut Job,
         written: &mut WrittenShards,
         memory: &mut Reservation,
+        is_abandoned: &AtomicBool,
     ) -> Result<Vec<Reply>, ServiceError> {
         // Each queue database has a home of its own.
         let queue = job.units.front().and_then(Unit::queue);
-        let other = job.units.iter().position(|unit| unit.queue() != queue);
+        let mut other = job.units.iter().position(|unit| unit.queue() != queue);
+        let flush = job.units.iter().take(other.unwrap_or(usize::MAX)).position(flushes_all);
+        let aliases = flush.map(|_| self.node.membership().aliases()).unwrap_or_default();
+        // A FLUSHALL that goes on at the homes of queue databases runs by itself.
+        let flush = flush.filter(|_| !aliases.is_empty());
+        other = flush.map(|at| at.max(1)).or(other);
         let mut later = other.map(|at| job.units.split_off(at)).unwrap_or_default();
-        let replies = if let Some(database) = queue {
-            Box::pin(self.run_queue_job(database, job, written, memory)).await?
+        let mut replies = if let Some(database) = queue {
+            Box::pin(HomeSearch::new(self, database, is_abandoned).run(job, written, memory)).await?
         } else if let Some(replies) = self.run_at_home(job, written, memory).await? {
             replies
         } else {
             Box::pin(self.run_divided(job, written)).await?
         };
+        for database in aliases.numbers().filter(|_| flush == Some(0)).map(|number| aliases.resolve(number)) {
+            if replies == [Reply::OK] {
+                let command = Command::new(database, vec![b"flushdb".into()]).expect("a command");
+                let job = &mut Job { units: [Unit::Command(command)].into(), ..job.clone() };
+                replies =
+                    Box::pin(HomeSearch::new(self, database, is_abandoned).run(job, written, memory)).await?;
+            }
+        }
         job.units.append(&mut later);
         Ok(replies)
     }
@@ -68,28 +85,31 @@ impl Service {
         call: HomeCall,
         memory: &mut Reservation,
     ) -> Result<JobReply, ServiceError> {
-        let reply = self.run_or_pass_on(call.job, call.may_pass_on, memory).await?;
-        if let Some(id) = call.pop {
-            self.homes.popped.keep(id, &reply, clock::mono_ms());
+        let pop = call.pop;
+        let reply = self.run_or_pass_on(call, memory).await?;
+        if let Some(PopId(id)) = pop {
+            self.node.popped.keep(id, wire::encode(&reply), clock::mono_ms());
         }
         Ok(reply)
     }
 
-    /// Returns a reply of [`Service::run_as_home`] again.
+    /// Returns a reply of [`Service::run_as_home`] again, or one that a round has carried.
     pub(in crate::service) fn popped_reply(&self, id: PopId) -> Result<JobReply, ServiceError> {
-        self.homes.popped.get(id).ok_or_else(|| ServiceError::unanswered(false))
+        let kept = self.node.popped.get(id.0).ok_or_else(|| ServiceError::unanswered(false))?;
+        wire::decode(&kept)
+            .map_err(|error| ServiceError::new(Code::OutcomeUnknown, format!("invalid reply: {error}")))
     }
 
     async fn run_or_pass_on(
         &self,
-        mut job: Job,
-        may_pass_on: bool,
+        HomeCall { mut job, may_pass_on, pop }: HomeCall,
         memory: &mut Reservation,
     ) -> Result<JobReply, ServiceError> {
         let routes = self.homes.routes.load_full();
         if let Some(database) = job.units.front().and_then(Unit::queue) {
-            let shard = self.shards.shard_of_queue(&Bucket::of_database(database));
-            return Box::pin(self.run_as_holder(shard, &mut job, may_pass_on, memory)).await;
+            let is_abandoned = &AtomicBool::new(false);
+            let search = HomeSearch::new(self, database, is_abandoned);
+            return Box::pin(search.run_as_holder(&mut job, (may_pass_on, pop), memory)).await;
         }
         match routes.of(first_shard(&job)).first() {
             Some(home) if may_pass_on && home.id != self.peers.own() => {
@@ -339,4 +359,8 @@ impl Service {
         }
         Ok((part, replies, written))
     }
+}
+
+fn flushes_all(unit: &Unit) -> bool {
+    matches!(unit, Unit::Command(command) if command.spec().name == "flushall")
 }

@@ -6,7 +6,7 @@ use meridian_core::base::codec::{DecodeError, Encode, put_bytes};
 use meridian_core::base::name::DATABASES_ALL;
 use meridian_core::query::plain_key::KeyMark;
 use meridian_redis::command::Command;
-use meridian_redis::job::{Job, Unit, Watched};
+use meridian_redis::job::{Job, Run, Unit, Watched};
 use meridian_redis::reply::Reply;
 use meridian_redis::terms::Terms;
 use std::collections::VecDeque;
@@ -60,6 +60,14 @@ wire! {
         },
         |input| Some(JobReply { replies: Wire::take(input)?, written: Wire::take(input)? });
     Reply: |reply, out| put_reply(reply, out), |input| Some(take_reply(input, 0)?);
+}
+
+/// Returns the replies of a run as a [`JobReply`] is encoded.
+pub(super) fn encode_replies(run: &Run) -> Vec<u8> {
+    let mut out = Vec::new();
+    run.replies.put(&mut out);
+    run.written.put(&mut out);
+    out
 }
 
 /// Appends a reply. Its tag is the marker of its type in RESP3, where that has one.

@@ -1,5 +1,6 @@
 //! Running a job on this node.
 
+use super::frames::encode_replies;
 use super::memory::{count_step, limit_step, wait_for_memory};
 use crate::auth::audit;
 use crate::disk::rocks;
@@ -13,16 +14,16 @@ use crate::service::homes::view::Duties;
 use crate::service::local::{self, ANSWER_TIME_MAX};
 use crate::service::queues::OwnTenure;
 use crate::service::reply::JobReply;
-use crate::service::request::JobCall;
+use crate::service::request::{JobCall, PopId};
 use crate::service::rights;
 use crate::service::state::Service;
-use meridian_api::error::Code;
+use meridian_api::error::{Code, Outcome};
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::ShardCount;
 use meridian_core::cluster::homes::ReachedNode;
 use meridian_core::types::{Failure, Refusal};
-use meridian_redis::job::{Job, Next, Run, Unit};
+use meridian_redis::job::{EncodeReplies, Job, Next, Run, Unit};
 use meridian_redis::store::{ReadReplica, Store, Writer};
 use std::mem;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ impl Service {
         loop {
             // The next home waits until this is dropped.
             let duties = self.admit_job(job, may_stand_in).await?;
-            let (attempted, _) = self.run_units(job, memory).await?;
+            let (attempted, _) = self.run_units(job, |_| {}, memory).await?;
             drop(duties);
             match attempted {
                 Attempted::Ran(reply) => return Ok(reply),
@@ -87,29 +88,41 @@ impl Service {
     pub(super) async fn run_in_queue(
         &self,
         job: &mut Job,
-        tenure: OwnTenure,
+        (tenure, pop): (OwnTenure, Option<PopId>),
         memory: &mut Reservation,
     ) -> Result<Attempted, ServiceError> {
         // Reads can run again at the next home.
         let reads = (!job.units.iter().any(Unit::writes)).then(|| job.units.clone());
-        let (reply, needs_copies) = self.run_units(job, memory).await?;
-        if needs_copies && let Err(error) = self.confirm(tenure).await {
-            job.units = reads.ok_or(error)?;
-            return Err(Refusal::NoHome.into());
+        let prepare = |run: &mut Run| {
+            run.is_in_rounds = tenure.has_rounds;
+            run.kept_as = pop.map(|PopId(id)| (id, encode_replies as EncodeReplies));
+        };
+        let ran = match self.run_units(job, prepare, memory).await {
+            Ok((reply, true)) => self.confirm(tenure).await.map(|()| reply),
+            ran => ran.map(|(reply, _)| reply),
+        };
+        match (ran, reads) {
+            (Err(error), Some(reads)) if error.problem.outcome != Outcome::NotApplied => {
+                job.units = reads;
+                Err(Refusal::NoHome.into())
+            }
+            (ran, _) => ran,
         }
-        Ok(reply)
     }
 
     /// Does the work of [`Service::run_here`]. Returns the value of [`Run::needs_copies`] too.
     async fn run_units(
         &self,
         job: &mut Job,
+        prepare: impl FnOnce(&mut Run),
         memory: &mut Reservation,
     ) -> Result<(Attempted, bool), ServiceError> {
         let rest =
             Job { units: mem::take(&mut job.units), terms: job.terms.clone(), shards: job.shards.take() };
         let mut run = Box::new(Run::new(rest));
         run.script_time_max = self.limits.script_time_max;
+        run.aliases = self.node.membership().aliases();
+        prepare(&mut run);
         let mut lacking = None;
         let refusal = loop {
             limit_step(&self.replies, &mut run, memory);
@@ -199,7 +212,7 @@ impl Service {
 
     /// Does a step of a run on the newest snapshot.
     pub(crate) fn read_step(&self, run: &mut Run) {
-        let now = self.node.cluster_time();
+        let now = run.round_time.unwrap_or_else(|| self.node.cluster_time());
         self.node.with_published(|published| {
             run.step(&mut PublishedStore::new(self, published, now), &**self.node.channels())
         });

@@ -5,53 +5,70 @@ use super::memory::wait_for_memory;
 use super::refused::{fail_units, must_return};
 use super::written::WrittenShards;
 use crate::net::pool::Reservation;
+use crate::node::popped::KEPT_MS;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
+use crate::service::forward::remote::call_frame;
 use crate::service::queues::{QueueHome, SEARCH_TIME};
 use crate::service::reply::JobReply;
-use crate::service::request::HomeCall;
+use crate::service::request::{CallOptions, HomeCall, PopId};
 use crate::service::state::Service;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use meridian_api::error::{Code, Outcome};
-use meridian_core::base::id::ShardId;
+use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::base::name::Bucket;
 use meridian_core::types::Refusal;
-use meridian_redis::job::Job;
+use meridian_redis::command::Command;
+use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
-use std::sync::atomic::Ordering;
+use meridian_redis::terms::Terms;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time after which a holder that finds no home also asks the other holders. They may reach more.
 const ALONE_TIME: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 
-impl Service {
-    /// Does the work of [`Service::run_job`] for the units of one queue database.
-    pub(super) async fn run_queue_job(
-        &self,
-        database: u8,
+/// The search for the home of a queue database, for one job.
+pub(super) struct HomeSearch<'a> {
+    service: &'a Service,
+    database: u8,
+    shard: ShardId,
+    began: Instant,
+    /// Number of attempts that were refused.
+    attempts: usize,
+    /// True once the client needs the job no more. It is then given to no home.
+    is_abandoned: &'a AtomicBool,
+}
+
+impl<'a> HomeSearch<'a> {
+    pub(super) fn new(service: &'a Service, database: u8, is_abandoned: &'a AtomicBool) -> Self {
+        let shard = service.shards.shard_of_queue(&Bucket::of_database(database));
+        HomeSearch { service, database, shard, began: Instant::now(), attempts: 0, is_abandoned }
+    }
+
+    /// Does the work of [`Service::run_job`] for the units of the database.
+    pub(super) async fn run(
+        mut self,
         job: &mut Job,
         written: &mut WrittenShards,
         memory: &mut Reservation,
     ) -> Result<Vec<Reply>, ServiceError> {
-        let (shard, began) = (self.shards.shard_of_queue(&Bucket::of_database(database)), Instant::now());
-        let mut attempt = 0;
         // The replies from the first unit on that has failed.
         let mut answered: Vec<Reply> = Vec::new();
         loop {
-            // A node that stops waits until this is dropped.
-            let routes = self.homes.routes.load_full();
-            let asks_others = !self.serves(shard) || began.elapsed() > ALONE_TIME && attempt % 2 == 1;
-            let holders = routes.of(Some(shard)).iter().filter(|holder| holder.id != self.peers.own());
-            let turn = if self.serves(shard) { attempt / 2 } else { attempt };
-            let ran = match holders.cycle().nth(turn).filter(|_| asks_others) {
-                Some(holder) => {
-                    self.run_at(holder.id, job, memory, |job| PeerCall::HomeJob(HomeCall::new(job, true)))
-                        .await
-                }
-                None => self.run_as_holder(shard, job, true, memory).await,
-            };
-            drop(routes);
+            let (pop, count) = (PopId::of(job), job.units.len());
+            let mut ran = self.attempt(job, pop, memory).await;
+            if let Some(id) = pop.filter(|_| ran.as_ref().is_err_and(is_unknown))
+                && let Ok(Some(reply)) = timeout(Duration::from_millis(KEPT_MS), Box::pin(self.fetch(id))).await
+                // A job that has run at this node is used up, so the reply must be for all of it.
+                && (reply.replies.len() == count || job.units.len() > reply.replies.len())
+            {
+                job.units.drain(..reply.replies.len().min(job.units.len()));
+                ran = Ok(reply);
+            }
             match ran {
                 Ok(JobReply { replies, written: deltas }) => {
                     written.add(deltas);
@@ -60,16 +77,15 @@ impl Service {
                     }
                     answered.extend(replies);
                 }
-                Err(error) if error.problem.outcome != Outcome::NotApplied => return Err(error),
-                Err(error) if began.elapsed() >= SEARCH_TIME => {
+                Err(error) if is_unknown(&error) => return Err(error),
+                Err(error)
+                    if self.began.elapsed() >= SEARCH_TIME || self.is_abandoned.load(Ordering::Relaxed) =>
+                {
                     let is_of_home = error.problem.code == Code::NotReady;
                     let refusal = if is_of_home { ServiceError::from(Refusal::NoHome) } else { error };
                     answered.extend(fail_units(job, &refusal));
                 }
-                Err(_) => {
-                    attempt += 1;
-                    sleep(RETRY_INTERVAL).await;
-                }
+                Err(_) => self.pause().await,
             }
             if must_return(job, &answered) {
                 return Ok(answered);
@@ -80,35 +96,107 @@ impl Service {
     /// Runs a job if this node is the home. Otherwise passes it on, if it `may_pass_on`.
     pub(super) async fn run_as_holder(
         &self,
-        shard: ShardId,
         job: &mut Job,
-        may_pass_on: bool,
+        (may_pass_on, pop): (bool, Option<PopId>),
         memory: &mut Reservation,
     ) -> Result<JobReply, ServiceError> {
-        if !self.serves(shard) {
+        let service = self.service;
+        if !service.serves(self.shard) {
             return Err(ServiceError::not_served());
         }
-        if !self.homes.has_served.load(Ordering::Relaxed) {
-            self.homes.has_served.store(true, Ordering::Relaxed);
+        if !service.homes.has_served.load(Ordering::Relaxed) {
+            service.homes.has_served.store(true, Ordering::Relaxed);
         }
         loop {
-            match self.queue_home(shard).await? {
+            match service.queue_home(self.shard).await? {
+                // The client may have left while this node waited for a home.
+                _ if self.is_abandoned.load(Ordering::Relaxed) => return Err(Refusal::NoHome.into()),
                 QueueHome::Here(tenure) => {
-                    self.check_ready()?;
-                    match self.run_in_queue(job, tenure, memory).await? {
+                    service.check_ready()?;
+                    match service.run_in_queue(job, (tenure, pop), memory).await? {
                         Attempted::Ran(reply) => return Ok(reply),
                         Attempted::Lacks(bytes) => {
-                            wait_for_memory(&self.state, &self.replies, memory, bytes).await?;
+                            wait_for_memory(&service.state, &service.replies, memory, bytes).await?;
                         }
                     }
                 }
                 QueueHome::At(home) if may_pass_on => {
-                    return self
-                        .run_at(home, job, memory, |job| PeerCall::HomeJob(HomeCall::new(job, false)))
-                        .await;
+                    let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false, pop });
+                    return service.run_at(home, job, memory, call).await;
                 }
                 QueueHome::At(_) => return Err(Refusal::NoHome.into()),
             }
         }
     }
+
+    /// Offers a job to one holder: to this node, or to the next of the others.
+    async fn attempt(
+        &self,
+        job: &mut Job,
+        pop: Option<PopId>,
+        memory: &mut Reservation,
+    ) -> Result<JobReply, ServiceError> {
+        let HomeSearch { service, shard, began, attempts, .. } = *self;
+        // A node that stops waits until this is dropped.
+        let routes = service.homes.routes.load_full();
+        let asks_others = !service.serves(shard) || began.elapsed() > ALONE_TIME && attempts % 2 == 1;
+        let holders = routes.of(Some(shard)).iter().filter(|holder| holder.id != service.peers.own());
+        let turn = if service.serves(shard) { attempts / 2 } else { attempts };
+        match holders.cycle().nth(turn).filter(|_| asks_others) {
+            Some(_) if self.is_abandoned.load(Ordering::Relaxed) => Err(Refusal::NoHome.into()),
+            Some(holder) => {
+                let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true, pop });
+                service.run_at(holder.id, job, memory, call).await
+            }
+            None => self.run_as_holder(job, (true, pop), memory).await,
+        }
+    }
+
+    async fn pause(&mut self) {
+        self.attempts += 1;
+        sleep(RETRY_INTERVAL).await;
+    }
+
+    /// Returns the reply that a round has carried. The job is never sent again: a round that no
+    /// holder remembers may have been committed all the same.
+    async fn fetch(&self, id: PopId) -> Option<JobReply> {
+        if !self.service.node.membership().version().has_format(11) {
+            return None;
+        }
+        let read = Command::new(self.database, vec![b"exists".into(), b"-".into()]).expect("a command");
+        let is_abandoned = &AtomicBool::new(false);
+        let mut search = HomeSearch::new(self.service, self.database, is_abandoned);
+        loop {
+            // Once a home has answered, the round has happened or never will.
+            let mut job = Job {
+                units: [Unit::Command(read.clone())].into(),
+                terms: Terms::unlimited(0).into(),
+                shards: None,
+            };
+            let is_decided = search.attempt(&mut job, None, &mut Reservation::default()).await.is_ok();
+            let found = self.ask_holders(id).await;
+            if found.is_some() || is_decided || self.service.check_ready().is_err() {
+                return found;
+            }
+            search.pause().await;
+        }
+    }
+
+    /// Returns a kept reply from any holder that this node reaches.
+    async fn ask_holders(&self, id: PopId) -> Option<JobReply> {
+        let (service, frame) = (self.service, &call_frame(&CallOptions::default(), &PeerCall::Popped(id)));
+        let holders: Vec<NodeId> =
+            service.homes.routes.load().of(Some(self.shard)).iter().map(|it| it.id).collect();
+        let others = holders.into_iter().filter(|holder| *holder != service.peers.own());
+        let mut answers: FuturesUnordered<_> = others.map(|holder| service.ask_home(holder, frame)).collect();
+        let mut found = service.popped_reply(id).ok();
+        while found.is_none() {
+            found = answers.next().await?.ok();
+        }
+        found
+    }
+}
+
+fn is_unknown(error: &ServiceError) -> bool {
+    error.problem.outcome != Outcome::NotApplied
 }

@@ -9,13 +9,15 @@ use meridian_redis::reply::Reply;
 /// Bytes of replies after which a job that goes on after a failed unit returns them.
 const AFTER_FAILURE_BYTES_MAX: usize = 4 << 20;
 
-/// Removes the units that a refusal concerns from a job. Returns a `TRYAGAIN` for each.
+/// Removes the units that a refusal concerns from a job. Returns an error for each.
 pub(super) fn fail_units(job: &mut Job, refusal: &ServiceError) -> Vec<Reply> {
     // These refusals may be about the keys of the first unit. The others are about all.
     let is_of_keys =
         matches!(refusal.problem.code, Code::RightsUnreachable | Code::Quarantined | Code::Overloaded);
     let failed = if is_of_keys { job.units.len().min(1) } else { job.units.len() };
-    job.units.drain(..failed).map(|_| Reply::error(format!("TRYAGAIN {}", refusal.problem.detail))).collect()
+    // Libraries wait for a Redis that is loading. Some take any other error as final, and exit.
+    let code = if refusal.problem.code == Code::NotReady { "LOADING" } else { "TRYAGAIN" };
+    job.units.drain(..failed).map(|_| Reply::error(format!("{code} {}", refusal.problem.detail))).collect()
 }
 
 /// True if the replies since a failed unit must be returned before further units run.

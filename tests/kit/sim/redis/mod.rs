@@ -2,7 +2,11 @@
 //! node were a home. `ledger` judges their reads, and `publications` their messages.
 
 mod boards;
+mod chain;
+mod eras;
+mod era_keys;
 mod homes;
+mod era_requests;
 mod ledger;
 mod publications;
 mod queues;

@@ -4,7 +4,7 @@ use super::holders::{Copies, Holders, NamedPlacements, NextHolders, PLACEMENTS_M
 use super::map::{ClusterMap, Lineage, REMOVED_MAX, REPLACED_MAX, SITE_BYTES_MAX};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, Site, VoterId};
 use super::order::{LEADERS_MAX, LeaderEntry};
-use super::queues::{QueueMajority, QueueRegion, QueueRules};
+use super::queues::{QueueAliases, QueueMajority, QueueRegion, QueueRules};
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::{NodeId, OriginId, SEQ_MAX, ShardId};
 use crate::base::name::ShardCount;
@@ -272,6 +272,13 @@ impl Encode for QueueRegion {
     }
 }
 
+/// The byte that precedes the aliases of queue databases, in place of the tag of the majority.
+const HAS_ALIASES: u8 = 4;
+
+pub(super) fn aliases(input: &mut Reader<'_>) -> Result<QueueAliases, DecodeError> {
+    Ok(QueueAliases(u16::from_be_bytes(input.array()?)))
+}
+
 /// Writes the rules of the queue databases. A map without any has the bytes of format 9.
 fn put_queues(out: &mut Vec<u8>, rules: &QueueRules) {
     if *rules == QueueRules::default() {
@@ -279,6 +286,10 @@ fn put_queues(out: &mut Vec<u8>, rules: &QueueRules) {
     }
     out.extend(codec::MARK);
     codec::put_option(out, rules.wanted.as_ref(), |out, region| region.encode(out));
+    if !rules.aliases.is_empty() {
+        out.push(HAS_ALIASES);
+        out.extend(rules.aliases.0.to_be_bytes());
+    }
     out.push(match rules.majority {
         QueueMajority::All => 0,
         QueueMajority::Entering(_) => 1,
@@ -297,14 +308,21 @@ fn queues(input: &mut Reader<'_>) -> Result<QueueRules, DecodeError> {
         return Ok(QueueRules::default());
     }
     let wanted = input.option(QueueRegion::decode)?;
-    let majority = match input.u8()? {
+    let (mut tag, mut aliases) = (input.u8()?, QueueAliases::default());
+    if tag == HAS_ALIASES {
+        (aliases, tag) = (self::aliases(input)?, input.u8()?);
+        if aliases.is_empty() {
+            return Err(DecodeError::Invalid("map: no aliases"));
+        }
+    }
+    let majority = match tag {
         0 => QueueMajority::All,
         1 => QueueMajority::Entering(site_name(input)?),
         2 => QueueMajority::Within(site_name(input)?),
         3 => QueueMajority::Leaving(site_name(input)?),
         tag => return Err(DecodeError::Tag { what: "majority of the queue databases", tag }),
     };
-    let rules = QueueRules { wanted, majority, since: counted(input)?, copied: shards(input)? };
+    let rules = QueueRules { wanted, majority, since: counted(input)?, copied: shards(input)?, aliases };
     Some(rules).filter(|rules| *rules != QueueRules::default()).ok_or(DecodeError::Invalid("map: no rules"))
 }
 

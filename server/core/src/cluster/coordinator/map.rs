@@ -6,7 +6,7 @@ use super::error::ClusterError;
 use super::holders::{Copies, NamedPlacements, Placement};
 use super::member::{ClusterMember, MEMBERS_MAX, Role, VoterId};
 use super::order::{LAST_PLACE, LEADERS_MAX, LeaderEntry};
-use super::queues::{QueueRegion, QueueRules};
+use super::queues::{QueueAliases, QueueRegion, QueueRules};
 use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::placement_name::PlacementName;
@@ -164,6 +164,8 @@ pub enum ClusterCommand {
         /// True if the writes that only the present majority has are given up.
         is_forced: bool,
     },
+    /// Sets the numbers that stand for queue databases. It needs format 11.
+    QueueAliases(QueueAliases),
     /// Says that homes have copied their queue databases to both majorities. Homes send this.
     QueuesCopied {
         /// The shards of these databases.
@@ -201,6 +203,7 @@ impl ClusterCommand {
             | ClusterCommand::RemoveAll { .. }
             | ClusterCommand::EnableStrong
             | ClusterCommand::Queues { .. }
+            | ClusterCommand::QueueAliases(_)
             | ClusterCommand::QueuesCopied { .. }
             | ClusterCommand::Leaders(_) => None,
         }
@@ -296,7 +299,9 @@ impl ClusterMap {
             ClusterCommand::EnableStrong => next.enable_store().map(|()| true)?,
             ClusterCommand::Leaders(entries) if *entries == self.leaders => false,
             ClusterCommand::Leaders(entries) => next.name_leaders(entries).map(|()| true)?,
-            ClusterCommand::Queues { .. } | ClusterCommand::QueuesCopied { .. } => {
+            ClusterCommand::Queues { .. }
+            | ClusterCommand::QueueAliases(_)
+            | ClusterCommand::QueuesCopied { .. } => {
                 return self.after_queues(command);
             }
             ClusterCommand::Filled { node, shards, epoch } => next.fill(*node, shards, *epoch),

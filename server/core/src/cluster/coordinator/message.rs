@@ -160,6 +160,7 @@ const PLACE_NAMED: u8 = 12;
 const CANCEL_NAMED: u8 = 13;
 const DELETE_NAMED: u8 = 14;
 const REMOVE_ALL: u8 = 15;
+const QUEUE_ALIASES: u8 = 16;
 
 const ASK_VOTE: u8 = 1;
 const VOTE: u8 = 2;
@@ -268,6 +269,10 @@ impl Encode for ClusterCommand {
                 out.extend([QUEUES, u8::from(*is_forced)]);
                 codec::put_option(out, wanted.as_ref(), |out, region| region.encode(out));
             }
+            ClusterCommand::QueueAliases(aliases) => {
+                out.push(QUEUE_ALIASES);
+                out.extend(aliases.0.to_be_bytes());
+            }
             ClusterCommand::QueuesCopied { copied, shards, since } => {
                 out.push(QUEUES_COPIED);
                 encoding::put_shards(out, copied);
@@ -328,6 +333,7 @@ impl Encode for ClusterCommand {
             QUEUES => {
                 Ok(ClusterCommand::Queues { is_forced: input.flag()?, wanted: input.option(Encode::decode)? })
             }
+            QUEUE_ALIASES => encoding::aliases(input).map(ClusterCommand::QueueAliases),
             QUEUES_COPIED => {
                 let (copied, shards) = (encoding::shards(input)?, shard_count(input)?);
                 Ok(ClusterCommand::QueuesCopied { copied, shards, since: encoding::counted(input)? })

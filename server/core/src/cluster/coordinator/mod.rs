@@ -71,7 +71,7 @@ use office::Office;
 pub use order::{LEADERS_MAX, LeaderEntry};
 use peer_history::PeerHistory;
 pub use preference::Obstacle;
-pub use queues::{QueueMajority, QueueRegion, QueueRules};
+pub use queues::{QueueAliases, QueueMajority, QueueRegion, QueueRules};
 pub(crate) use recovery::StoreRecovery;
 pub(crate) use rounds::AcceptedRound;
 pub(crate) use rounds::CopyFacts;

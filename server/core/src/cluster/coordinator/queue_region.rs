@@ -18,6 +18,7 @@ impl ClusterMap {
                 queues.want(wanted.clone(), *is_forced, epoch);
                 self.check_holders(queues.alone())?;
             }
+            ClusterCommand::QueueAliases(aliases) => queues.aliases = *aliases,
             ClusterCommand::QueuesCopied { copied, shards, since } if *since == queues.since => {
                 queues.copy(copied, &shards.queue_shards().collect(), epoch);
             }

@@ -8,6 +8,7 @@
 //! rule: it has shown that no earlier home is left, and has copied all writes to both.
 
 use crate::base::id::ShardId;
+use crate::base::name::DATABASES;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 
@@ -60,6 +61,28 @@ impl QueueMajority {
     }
 }
 
+/// The numbers from 0 to 15 that stand for queue databases at the Redis port, one bit for each. The
+/// number N then means the database 16 + N.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueAliases(pub u16);
+
+impl QueueAliases {
+    /// Returns the database that a client's number means.
+    pub fn resolve(self, number: u8) -> u8 {
+        if number < DATABASES && self.0 & 1 << number != 0 { DATABASES + number } else { number }
+    }
+
+    /// Iterates over the numbers, ascending.
+    pub fn numbers(self) -> impl Iterator<Item = u8> {
+        (0..DATABASES).filter(move |number| self.resolve(*number) != *number)
+    }
+
+    /// True if each number means its own database.
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+}
+
 /// The part of the cluster map about queue databases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueRules {
@@ -71,6 +94,8 @@ pub struct QueueRules {
     pub since: u64,
     /// The shards that have had a home since then, while the majority changes.
     pub copied: BTreeSet<ShardId>,
+    /// The numbers that stand for queue databases. Nodes that differed in them would split a lock.
+    pub aliases: QueueAliases,
 }
 
 impl QueueRules {

@@ -58,7 +58,7 @@ pub(crate) struct Channels {
     awaited: BTreeMap<(NodeId, OriginId), VecDeque<Hold>>,
     awaited_bytes: usize,
     /// Number of publications that were dropped at [`HELD_BYTES_MAX`].
-    dropped: u64,
+    pub(crate) dropped: u64,
 }
 
 /// The last publication to a peer.
@@ -277,11 +277,6 @@ impl Node {
     /// Sets the node at which the clients of this node read; `None` if they read here.
     pub fn set_home(&mut self, home: Option<NodeId>) {
         self.channels.home = home;
-    }
-
-    /// Returns the number of peers' publications that this run had no memory to hold.
-    pub fn publications_dropped(&self) -> u64 {
-        self.channels.dropped
     }
 
     /// Sends the publications of the turn, and ends the waits that are over. The changes of the

@@ -15,6 +15,13 @@ pub struct Wait {
     pub deadline_ms: u64,
 }
 
+impl Wait {
+    /// True if the wait includes the open rounds of queue databases.
+    pub(crate) fn awaits_rounds(&self) -> bool {
+        matches!(self.until, Condition::Committed(_))
+    }
+}
+
 /// The condition that a request waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
@@ -24,6 +31,9 @@ pub enum Condition {
     Replicated(VersionVector, usize),
     /// This node has everything that enough holders had when the wait began.
     Newest(Level),
+    /// The same, with the answered writes to queue databases. Those may be applied only at their
+    /// home, so each holder answers when the round that it has accepted has ended.
+    Committed(Level),
     /// This node has everything that the vector covers.
     Arrived(VersionVector),
 }
@@ -40,7 +50,8 @@ impl Condition {
 
     /// True if only the holders in the node's own region count.
     pub(crate) fn is_regional(&self) -> bool {
-        matches!(self, Condition::Copied(_, Level::RegionQuorum) | Condition::Newest(Level::RegionQuorum))
+        use Condition::{Committed, Copied, Newest};
+        matches!(self, Copied(_, level) | Newest(level) | Committed(level) if *level == Level::RegionQuorum)
     }
 }
 

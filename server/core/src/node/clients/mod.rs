@@ -4,6 +4,7 @@ pub(super) mod level;
 pub(super) mod condition;
 pub(super) mod operation;
 pub(super) mod completeness;
+mod open_wait;
 pub(super) mod waits;
 pub(super) mod channels;
 pub(super) mod unit;

@@ -11,8 +11,9 @@ use crate::causal::cell::Type;
 use crate::causal::context::{Context, Seen};
 use crate::causal::delta::{Delta, SlotEnd};
 use crate::causal::version_vector::VersionVector;
-use crate::node::shard::Job;
-use crate::node::{Node, Output, Step};
+use crate::node::cluster::membership::Membership;
+use crate::node::shard::{Job, Shard};
+use crate::node::{Config, Node, Output, Step};
 use crate::replica::Replica;
 use crate::replica::expire::PurgeList;
 use crate::replica::read::{self, ReadResult};
@@ -48,7 +49,7 @@ impl Node {
         let shard = self.config.shards.shard_of(bucket, key);
         let key = KeyRef::key(shard, bucket, key);
         let is_served = self.serves(shard);
-        if !is_served && !self.keeps(shard, operation) {
+        if !is_served && !keeps(&self.membership, &self.config, self.shards.get(shard), shard, operation) {
             return Ok(Reply::Refused(Refusal::Moved));
         }
         if self.shards[shard].replica.is_out_of_service() {
@@ -86,21 +87,6 @@ impl Node {
         }
     }
 
-    /// True if this node accepts a write to a shard that others hold, because none of them is
-    /// connected. It hands the write over as a former holder does. A placement has no such writes.
-    fn keeps(&self, shard: ShardId, operation: &Operation) -> bool {
-        let Operation::Write(WriteRequest { write, context, overwrites, named, .. }) = operation else {
-            return false;
-        };
-        let needs_value = matches!(named, Some(Type::Bounded | Type::Json));
-        let is_accepted = only_adds(write) && !needs_value && context.is_none() && !overwrites;
-        let is_member = self.membership.members().is_some() && self.is_member();
-        let is_alone = is_member && self.membership.connected_holders(shard).is_empty();
-        let has_bug = self.config.planted.has(Bug::HintKeptOutside) && self.shards.get(shard).is_some();
-        let may_store = shard.placement().is_none() || has_bug;
-        is_accepted && is_alone && may_store && self.config.role.holds(shard, self.config.shards)
-    }
-
     /// Takes the replica with a damaged row out of service. Returns the refusal for a request in
     /// `shard` that has met the row.
     pub(crate) fn refuse_damaged(
@@ -108,6 +94,10 @@ impl Node {
         shard: ShardId,
         error: StorageError,
     ) -> Result<Refusal, StorageError> {
+        // The end of a round must not take the quarantine back.
+        if let Some(before) = self.homes.draft.as_mut().and_then(|draft| draft.before.take()) {
+            before.end(self, false);
+        }
         // The policy of the bucket lies in another shard.
         let damaged = rows::shard_of(&error).filter(|damaged| self.shards.get(*damaged).is_some());
         let damaged = damaged.unwrap_or(shard);
@@ -214,6 +204,9 @@ impl Node {
         if state.needs(Job::Purge) || state.needs(Job::RecoverDeltas) {
             self.update_jobs(shard);
         }
+        if let Some(draft) = &mut self.homes.draft {
+            draft.bytes += delta.footprint();
+        }
         self.fresh.push(shard, delta);
         Ok(applied)
     }
@@ -256,7 +249,6 @@ impl Node {
             return Err(Refusal::NoHome.into());
         }
         let now = self.cluster_time(step.now);
-        let default_ttl = if is_plain { Ok(None) } else { self.default_ttl(step, key.bucket, request)? };
         let replica = &self.shards[key.shard].replica;
         let origins = &self.origins;
         let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
@@ -270,6 +262,11 @@ impl Node {
             Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_pinned, is_switched };
         let policies =
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
+        let default_ttl = if is_plain {
+            Ok(None)
+        } else {
+            policies.default_ttl(&mut self.default_ttls, key.bucket, request)?
+        };
         let default_type = |write: &Write| {
             let default = if is_plain { None } else { policies.default_of(key.bucket, write)? };
             // As in `keeps`: these types need the value that the holders have.
@@ -289,44 +286,16 @@ impl Node {
         };
         let made = write::prepare(replica, view, author, &default_type, default_ttl, &owners, request);
         if let Some(value) = stock.get() {
+            // Another request could spend the same rights while the round is open.
+            if self.homes.draft.is_some() && !key.bucket.is_queue() {
+                return Err(Refusal::StockBesideQueue.into());
+            }
             self.order.add(key, &request.write, value, &made);
         }
         if let Ok(Some(PreparedWrite { folds: count @ 1.., .. })) = made {
             self.turn.outputs.push(Output::ArraysFolded { count });
         }
         made
-    }
-
-    /// Returns the time to live that the policy of a bucket gives to its keys. If the policy cannot
-    /// be read now, the last known one counts. If there is none, the inner result is a refusal.
-    fn default_ttl(
-        &mut self,
-        step: Step<'_>,
-        bucket: &Bucket,
-        request: &WriteRequest,
-    ) -> Result<DefaultTtl, Failure> {
-        let needs_none = matches!(request.write, Write::Delete | Write::Touch);
-        let is_named = !matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(None));
-        if is_named || needs_none || bucket.is_system() {
-            return Ok(Ok(None));
-        }
-        let replica = &self.shards[self.config.shards.system()].replica;
-        let known = self.default_ttls.get(bucket);
-        if replica.is_out_of_service() {
-            return Ok(known.map(|(_, ttl)| *ttl).ok_or(Refusal::PolicyUnread));
-        }
-        if let Some((_, ttl)) = known.filter(|(read_at, _)| read_at == replica.vector()) {
-            return Ok(Ok(*ttl));
-        }
-        let read_at = replica.vector().clone();
-        let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
-        let policies = Policies { rows: &rows, origins: &self.origins, replica };
-        let ttl = policies.read(bucket, policy::ttl_of)?;
-        if self.default_ttls.len() == DEFAULT_TTLS_MAX {
-            self.default_ttls.clear();
-        }
-        self.default_ttls.insert(bucket.clone(), (read_at, ttl));
-        Ok(Ok(ttl))
     }
 }
 
@@ -354,6 +323,34 @@ impl Policies<'_> {
         self.read(bucket, |policy| policy::default_of(policy, operation))
     }
 
+    /// Returns the time to live that the policy of a bucket gives to its keys. If the policy cannot
+    /// be read now, the last known one counts. If there is none, the inner result is a refusal.
+    fn default_ttl(
+        &self,
+        defaults: &mut DefaultTtls,
+        bucket: &Bucket,
+        request: &WriteRequest,
+    ) -> Result<DefaultTtl, Failure> {
+        let needs_none = matches!(request.write, Write::Delete | Write::Touch);
+        let is_named = !matches!(request.lifetime, Lifetime::Usual | Lifetime::Keep(None));
+        if is_named || needs_none || bucket.is_system() {
+            return Ok(Ok(None));
+        }
+        let known = defaults.get(bucket);
+        if self.replica.is_out_of_service() {
+            return Ok(known.map(|(_, ttl)| *ttl).ok_or(Refusal::PolicyUnread));
+        }
+        if let Some((_, ttl)) = known.filter(|(read_at, _)| read_at == self.replica.vector()) {
+            return Ok(Ok(*ttl));
+        }
+        let ttl = self.read(bucket, policy::ttl_of)?;
+        if defaults.len() == DEFAULT_TTLS_MAX {
+            defaults.clear();
+        }
+        defaults.insert(bucket.clone(), (self.replica.vector().clone(), ttl));
+        Ok(Ok(ttl))
+    }
+
     /// Reads the policy of a bucket.
     fn read<T>(
         &self,
@@ -370,6 +367,27 @@ impl Policies<'_> {
         // Policies do not expire.
         Ok(read(View::new(&rows, self.replica.vector(), ClusterTime(0), key))?)
     }
+}
+
+/// True if this node accepts a write to a shard that others hold, because none of them is
+/// connected. It hands the write over as a former holder does. A placement has no such writes.
+fn keeps(
+    membership: &Membership,
+    config: &Config,
+    state: Option<&Shard>,
+    shard: ShardId,
+    operation: &Operation,
+) -> bool {
+    let Operation::Write(WriteRequest { write, context, overwrites, named, .. }) = operation else {
+        return false;
+    };
+    let needs_value = matches!(named, Some(Type::Bounded | Type::Json));
+    let is_accepted = only_adds(write) && !needs_value && context.is_none() && !overwrites;
+    let is_member = membership.members().is_some() && membership.is_member();
+    let is_alone = is_member && membership.connected_holders(shard).is_empty();
+    let has_bug = config.planted.has(Bug::HintKeptOutside) && state.is_some();
+    let may_store = shard.placement().is_none() || has_bug;
+    is_accepted && is_alone && may_store && config.role.holds(shard, config.shards)
 }
 
 /// True if the write removes nothing but what it replaces. Then it means the same on a node that

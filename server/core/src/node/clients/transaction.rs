@@ -14,7 +14,7 @@ use crate::causal::delta::Delta;
 use crate::cluster::room::Workers;
 use crate::node::savepoint::BeforeWrites;
 use crate::node::seam::Now;
-use crate::node::{Node, Room, Step};
+use crate::node::{Node, QueueDraft, Room, Step};
 use crate::query::feed::FeedSource;
 use crate::replica::write::{WriteRequest, Written};
 use crate::store::rows::KeyRef;
@@ -195,7 +195,12 @@ impl Transaction<'_> {
 
     /// True if kept writes to a queue database have done more than remove.
     pub fn has_added(&self) -> bool {
-        self.has_added || self.node.config.planted.has(Bug::RemovalHeldBack)
+        self.has_added
+    }
+
+    /// Returns the round of which the transaction is a part.
+    pub fn round(&self) -> Option<&QueueDraft> {
+        self.node.round_draft()
     }
 
     /// Returns the last delta that this node has made in a shard.
@@ -208,9 +213,12 @@ impl Transaction<'_> {
     /// Publishes a message, which follows the writes so far.
     ///
     /// # Panics
-    /// If those are not kept, because a message cannot be undone.
+    /// If those are not kept, or belong to a round, because a message cannot be undone.
     pub fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {
-        assert!(self.before.is_none(), "a message follows writes that may still be undone");
+        assert!(
+            self.before.is_none() && self.round().is_none(),
+            "a message follows writes that may be undone"
+        );
         self.node.publish(self.step.now, channel, payload, to);
     }
 

@@ -14,10 +14,11 @@
 use super::completeness::Completeness;
 use super::condition::{Condition, Wait, Waited};
 use super::level::Level;
-use crate::base::id::{NodeId, RequestId, ShardId};
+use super::open_wait::{OpenWait, OwnRound};
+use crate::base::id::{Dot, NodeId, RequestId, ShardId};
 use crate::base::planted::{Bug, Planted};
 use crate::causal::version_vector::VersionVector;
-use crate::message::{Message, PollId, PollScope, ReplicaReport};
+use crate::message::{Message, PollId, PollScope, ReplicaReport, Report};
 use crate::node::cluster::membership::Membership;
 use crate::node::replication::polls::Polls;
 use crate::node::replication::relay;
@@ -27,9 +28,6 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-/// Time for former holders of a shard to hand over what only they have, in milliseconds. Until then
-/// nothing counts as lost.
-const HAND_OVER_MS: u64 = 10_000;
 /// Maximum time for the answers to the question of a former holder, in milliseconds. It may have
 /// got something new meanwhile.
 const ANSWER_MS: u64 = 5_000;
@@ -77,21 +75,6 @@ pub(crate) struct Waits {
     poll: Option<(PollId, BTreeSet<ShardId>)>,
 }
 
-#[derive(Clone, Debug)]
-struct OpenWait {
-    wait: Wait,
-    /// The first poll whose answers count.
-    first_poll: u64,
-    /// The time at which the wait began, in milliseconds.
-    began_ms: u64,
-    /// The other holders that have answered, or that have what a write waits for.
-    holders: BTreeSet<NodeId>,
-    /// Those of them whose disks were intact when they answered.
-    intact: BTreeSet<NodeId>,
-    /// Everything that these holders have.
-    joined: VersionVector,
-}
-
 /// The effect of a wait that has ended.
 #[derive(Debug)]
 enum WaitEnd {
@@ -112,6 +95,8 @@ struct HolderAnswer<'a> {
     vector: &'a VersionVector,
     is_in_region: bool,
     is_intact: bool,
+    /// True if the holder has waited for its open round.
+    is_committed: bool,
 }
 
 impl Waits {
@@ -171,7 +156,20 @@ impl Waits {
         }
         self.purges += usize::from(waiter == Waiter::Purge);
         let (holders, intact, joined) = Default::default();
-        self.open.insert((shard, waiter), OpenWait { wait, first_poll, began_ms, holders, intact, joined });
+        let own_round = if wait.awaits_rounds() { OwnRound::Unknown } else { OwnRound::Ended };
+        let open = OpenWait { wait, first_poll, began_ms, holders, intact, joined, own_round };
+        self.open.insert((shard, waiter), open);
+    }
+
+    /// Takes note of the last delta of the round that is open at this node.
+    fn see_round(&mut self, shard: ShardId, last: Option<Dot>) {
+        for (_, open) in self.open.range_mut(Waiter::all(shard)) {
+            open.own_round = match (open.own_round, last) {
+                (OwnRound::Unknown, Some(last)) => OwnRound::Open(last),
+                (OwnRound::Open(awaited), Some(last)) if awaited == last => continue,
+                _ => OwnRound::Ended,
+            };
+        }
     }
 
     /// Adds a shard to the poll at the end of the turn. Returns the number of the poll.
@@ -184,25 +182,30 @@ impl Waits {
     /// Sends the poll of this turn to the holders whose answers can count.
     fn send_poll(&mut self, membership: &Membership, outputs: &mut Vec<Output>) {
         let Some((id, shards)) = self.poll.take() else { return };
-        let mut by_peer: BTreeMap<NodeId, Vec<ShardId>> = BTreeMap::new();
+        let mut by_peer: BTreeMap<(NodeId, bool), Vec<ShardId>> = BTreeMap::new();
         for shard in shards {
-            let asks_all =
-                self.open.range(Waiter::all(shard)).any(|(_, open)| !open.wait.until.is_regional());
-            membership
-                .connected_holders(shard)
-                .into_iter()
-                .filter(|peer| asks_all || membership.counts_in_region(*peer))
-                .for_each(|peer| by_peer.entry(peer).or_default().push(shard));
+            let waits = || self.open.range(Waiter::all(shard)).map(|(_, open)| &open.wait);
+            let asks_all = waits().any(|wait| !wait.until.is_regional());
+            // The waits for other keys of the shard have their own poll, which no round holds up.
+            let awaits_rounds = waits().any(Wait::awaits_rounds);
+            let has_others = !awaits_rounds || !waits().all(Wait::awaits_rounds);
+            for peer in membership.connected_holders(shard) {
+                for (kind, is_needed) in [(false, has_others), (true, awaits_rounds)] {
+                    if is_needed && (asks_all || membership.counts_in_region(peer)) {
+                        by_peer.entry((peer, kind)).or_default().push(shard);
+                    }
+                }
+            }
         }
-        for (to, shards) in by_peer {
-            let message = Message::Poll { id, scope: PollScope::Shards(shards) };
-            outputs.push(Output::Send { to, message });
+        for ((to, awaits_rounds), shards) in by_peer {
+            let scope = if awaits_rounds { PollScope::Committed(shards) } else { PollScope::Shards(shards) };
+            outputs.push(Output::Send { to, message: Message::Poll { id, scope } });
         }
     }
 
     /// Counts an answer for the waits that it helps.
     fn hear(&mut self, shard: ShardId, answer: HolderAnswer<'_>, planted: Planted) {
-        let HolderAnswer { from, poll, vector, is_in_region, is_intact } = answer;
+        let HolderAnswer { from, poll, vector, is_in_region, is_intact, is_committed } = answer;
         for ((_, waiter), open) in self.open.range_mut(Waiter::all(shard)) {
             let counts = match &open.wait.until {
                 _ if poll < open.first_poll && !planted.has(Bug::OldAnswerCounts) => false,
@@ -212,6 +215,7 @@ impl Waits {
                 Condition::Newest(_) if matches!(waiter, Waiter::Purge | Waiter::Home(..)) => {
                     !open.holders.contains(&from)
                 }
+                Condition::Committed(_) => is_committed && !open.holders.contains(&from),
                 Condition::Newest(_) | Condition::Arrived(_) => true,
             };
             if counts {
@@ -268,91 +272,6 @@ impl Waits {
     }
 }
 
-impl OpenWait {
-    /// Returns how far the answers meet a condition.
-    fn progress(&self, until: &Condition, facts: Completeness<'_>, now_ms: u64) -> Waited {
-        let OpenWait { wait: Wait { shard, .. }, holders, joined, .. } = self;
-        let replica = &facts.shards[*shard].replica;
-        let has = |vector: &VersionVector| !replica.is_out_of_service() && replica.vector().includes(vector);
-        match until {
-            Condition::Copied(vector, level) => {
-                let own_agrees = has(vector) && facts.membership.is_admitted();
-                let mut waited = facts.count(*shard, holders, own_agrees, *level);
-                if facts.planted.has(Bug::OneCopyIsEnough) {
-                    waited.wanted = 1;
-                }
-                waited
-            }
-            Condition::Replicated(vector, others) => {
-                let copies = holders.len() + usize::from(has(vector));
-                Waited { copies, wanted: others.saturating_add(1), is_lost: false }
-            }
-            Condition::Newest(level) => {
-                let mut waited = match level {
-                    Level::RegionQuorum => self.count_read_in_region(facts),
-                    Level::Quorum | Level::All => {
-                        facts.count(*shard, holders, facts.is_complete(*shard), *level)
-                    }
-                };
-                if facts.planted.has(Bug::MajorityTooSmall) {
-                    waited.wanted = (waited.wanted - 1).max(1);
-                }
-                if !has(joined) {
-                    // The answers are complete, and this node still fetches what they have shown.
-                    waited.copies = waited.copies.min(waited.wanted - 1);
-                }
-                waited
-            }
-            Condition::Arrived(vector) => {
-                let has_all = has(vector) || facts.planted.has(Bug::SessionBehind);
-                let is_lost = self.is_lost(vector, facts, now_ms) || facts.planted.has(Bug::SessionLostEarly);
-                Waited { copies: usize::from(has_all), wanted: 1, is_lost: is_lost && !has_all }
-            }
-        }
-    }
-
-    /// True if all data nodes have answered, and together lack something that `vector` covers.
-    fn is_lost(&self, vector: &VersionVector, facts: Completeness<'_>, now_ms: u64) -> bool {
-        let (shard, membership) = (self.wait.shard, facts.membership);
-        let state = &facts.shards[shard];
-        let mut known = self.joined.clone();
-        known.join(state.replica.vector());
-        let Waited { copies, wanted, .. } =
-            facts.count(shard, &self.holders, facts.is_complete(shard), Level::All);
-        // Soon after a shard has moved, a former holder may still have it.
-        let is_moving = membership.placed(shard).is_some() && now_ms < state.learned_ms + HAND_OVER_MS;
-        // So may a node that was cut off from the holders, and has kept writes for them, and one
-        // that is no member: a node with an empty disk meets its cluster again.
-        let mut is_known = !is_moving && membership.connected().all(|peer| membership.lists(peer));
-        for peer in membership.data_nodes() {
-            match state.peers.get(&peer).filter(|_| membership.is_connected(peer)) {
-                Some(peer) if !peer.is_out_of_service() && !peer.vector.is_partly_unknown() => {
-                    known.join(&peer.vector);
-                }
-                _ => is_known = false,
-            }
-        }
-        // Only holders answer the wait. An earlier report of another node may lack the write.
-        let has_reported = |node| facts.polls.has_reported_since(node, self.began_ms);
-        is_known &= membership.other_data_nodes(shard).all(has_reported);
-        copies == wanted && is_known && !known.includes(vector)
-    }
-
-    /// Counts the holders that have answered a read at `region_quorum`. If all holders in the
-    /// region have, it does not matter what their disks have lost.
-    fn count_read_in_region(&self, facts: Completeness<'_>) -> Waited {
-        let (shard, membership) = (self.wait.shard, facts.membership);
-        let is_own = |node| membership.is_admitted() && membership.members().is_some_and(|it| it.own == node);
-        let mut holders = membership.electorates_in_region(shard).into_iter().flatten();
-        if holders.all(|node| self.holders.contains(&node) || is_own(node)) {
-            return facts.count(shard, &self.holders, true, Level::RegionQuorum);
-        }
-        let is_complete = facts.is_complete_in_region(shard);
-        let waited = facts.count(shard, &self.intact, is_complete, Level::RegionQuorum);
-        if is_complete { waited } else { Waited { copies: waited.copies.min(waited.wanted - 1), ..waited } }
-    }
-}
-
 impl Node {
     /// Begins the wait of a request.
     pub(crate) fn wait(&mut self, now: Now, id: RequestId, wait: Wait) {
@@ -376,8 +295,14 @@ impl Node {
     }
 
     /// Begins a wait, which may end at once.
-    pub(crate) fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, wait: Wait) {
+    pub(crate) fn begin_wait(&mut self, now_ms: u64, waiter: Waiter, mut wait: Wait) {
         let shard = wait.shard;
+        let has_rounds = self.versions.own().has_format(11) && self.homes.has_queues(shard);
+        if let Condition::Committed(level) = wait.until
+            && (!has_rounds || self.config.planted.has(Bug::OpenRoundUnread))
+        {
+            wait.until = Condition::Newest(level);
+        }
         let first_poll = self.waits.poll_shard(shard, &mut self.polls, now_ms);
         self.waits.begin(waiter, wait, first_poll, now_ms);
         self.end_waits(shard, None);
@@ -411,8 +336,7 @@ impl Node {
         &mut self,
         step: Step<'_>,
         from: NodeId,
-        id: PollId,
-        replicas: Vec<ReplicaReport>,
+        Report { id, replicas, is_committed, .. }: Report,
     ) -> Result<(), StorageError> {
         // The epochs of another cluster may equal those of this one by chance.
         if self.membership.coordinator().is_some_and(|own| own.is_unrelated(from)) {
@@ -428,7 +352,14 @@ impl Node {
             {
                 continue;
             }
-            let answer = HolderAnswer { from, poll: id.number, vector: &vector, is_in_region, is_intact };
+            let answer = HolderAnswer {
+                from,
+                poll: id.number,
+                vector: &vector,
+                is_in_region,
+                is_intact,
+                is_committed,
+            };
             self.waits.hear(shard, answer, self.config.planted);
             if let Some(until) =
                 self.waits.of_home_before(shard, id.sent_ms.saturating_sub(self.config.lacking_ms))
@@ -464,7 +395,10 @@ impl Node {
 
     /// Ends the waits for a shard whose condition is met, and those whose time is up.
     fn end_waits(&mut self, shard: ShardId, due_ms: Option<u64>) {
-        let Node { waits, membership, shards, polls, config, stepped_ms, .. } = self;
+        let Node { waits, membership, shards, polls, config, stepped_ms, homes, .. } = self;
+        if homes.has_queues(shard) && homes.has_copied_votes(shard, membership) {
+            waits.see_round(shard, homes.open_delta(shard, shards));
+        }
         let facts = Completeness { membership, shards, polls, planted: config.planted };
         for end in waits.end(shard, due_ms, |open, until| open.progress(until, facts, *stepped_ms)) {
             match end {

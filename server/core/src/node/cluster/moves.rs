@@ -55,6 +55,8 @@ impl Node {
                 && (self.room == Room::Enough || !self.membership.moves_here(*shard))
                 && completeness.is_complete_in_region(*shard)
                 && completeness.has_intact_holder(*shard)
+                // The votes on queue databases go with the former holders too.
+                && (!self.versions.own().has_format(11) || self.homes.has_copied_votes(*shard, &self.membership))
         };
         let filled: BTreeSet<ShardId> = self.shards.ids().filter(is_filled).collect();
         self.coordinate(|coordinator| coordinator.set_filled(filled));
@@ -125,6 +127,6 @@ impl Node {
 }
 
 /// Returns the n-th further origin of a run. It names the node as the origin of the run does.
-fn further_origin(run: OriginId, number: u64) -> OriginId {
+pub(crate) fn further_origin(run: OriginId, number: u64) -> OriginId {
     OriginId(run.0 & !(u64::MAX >> 16) | xxh3_64_with_seed(&number.to_be_bytes(), run.0) >> 16)
 }

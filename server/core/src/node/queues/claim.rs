@@ -1,24 +1,23 @@
 //! A node's attempt to be the home, from its first request until it gives the promises back.
 //!
 //! ```text
-//!   Candidate -- a majority has promised --> TakingOver -- has their writes --> Serving --> Leaving
+//!   Candidate -- a majority has promised --> TakingOver -- has their writes --> Serving -->
+//!   Leaving
 //! ```
 //!
 //! A claim whose promises run out has ended. So no other node was the home during a claim.
 
 use super::express::Express;
-use super::promiser::PROMISE_MS;
+use super::holder::{HolderFacts, are_majorities};
+use super::office::HomeOffice;
+use super::promiser::TENURE_MS;
 use super::tenure::Tenure;
 use crate::base::id::NodeId;
 use crate::cluster::coordinator::QueueMajority;
 use crate::cluster::room::Room;
 use crate::message::promise::PromiseRequest;
-use crate::node::clients::level::Level;
 use alloc::collections::{BTreeMap, BTreeSet};
 
-/// Time after a request for which a home relies on the promises, in milliseconds. A candidate gives
-/// up after as long. The rest of a promise allows for clocks that differ.
-pub(super) const TENURE_MS: u64 = PROMISE_MS - 1_000;
 /// Time between two requests of a home, and of a node that lacks promises, in milliseconds.
 const RENEW_MS: u64 = 500;
 const RETRY_MS: u64 = 100;
@@ -52,6 +51,8 @@ pub(super) struct Claim {
     awaited: Option<u64>,
     confirmed: Option<u64>,
     pub(super) express: Express,
+    /// The term and the rounds; `None` before the switch to format 11.
+    pub(super) office: Option<HomeOffice>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +90,7 @@ impl Claim {
             awaited: None,
             confirmed: None,
             express: Express::default(),
+            office: request.has_rounds.then(HomeOffice::default),
         }
     }
 
@@ -104,9 +106,29 @@ impl Claim {
         self.tenure().is_some_and(|tenure| tenure.admits(now_ms))
     }
 
+    /// True if no round is open.
+    pub(super) fn is_idle(&self) -> bool {
+        self.office.as_ref().is_none_or(HomeOffice::is_idle)
+    }
+
+    /// True if writes are kept without a round.
+    pub(super) fn writes_at_once(&self) -> bool {
+        self.office.as_ref().is_none_or(HomeOffice::writes_alone)
+    }
+
+    /// Takes note that a round has ended. The first one ends the takeover.
+    pub(super) fn open(&mut self) {
+        if self.phase == ClaimPhase::TakingOver {
+            self.phase = ClaimPhase::Serving;
+        }
+    }
+
     /// True if this home has copied all earlier writes to the majority that counts since an epoch.
     pub(super) fn has_copied(&self, majority_since: u64) -> bool {
-        self.confirmed.is_some() && self.request.majority_since == majority_since
+        // The base of the first round is all that the replica had.
+        let has_copied =
+            if self.office.is_some() { self.tenure().is_some() } else { self.confirmed.is_some() };
+        has_copied && self.request.majority_since == majority_since
     }
 
     /// Returns the tenure, once the home has served.
@@ -116,6 +138,7 @@ impl Claim {
             id: self.began_ms,
             until_ms: self.until_ms,
             is_open,
+            has_rounds: self.office.is_some(),
             confirmed: self.confirmed,
             room: self.room,
         };
@@ -196,7 +219,8 @@ impl Claim {
         if self.phase == ClaimPhase::Serving {
             self.phase = ClaimPhase::Leaving(now_ms + TENURE_MS);
         }
-        !matches!(self.phase, ClaimPhase::Leaving(until_ms) if now_ms < until_ms && self.confirmed < Some(deltas))
+        let has_replies = if self.office.is_some() { !self.is_idle() } else { self.confirmed < Some(deltas) };
+        !matches!(self.phase, ClaimPhase::Leaving(until_ms) if now_ms < until_ms && has_replies)
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -204,10 +228,14 @@ impl Claim {
     }
 
     /// Returns the wait to begin for a replica with this many deltas, and counts it as open.
-    pub(super) fn next_wait(&mut self, deltas: u64) -> Option<HomeWait> {
+    /// `lacks_base` is true if a holder cannot accept the open round without earlier deltas.
+    pub(super) fn next_wait(&mut self, deltas: u64, lacks_base: bool) -> Option<HomeWait> {
+        let has_fetched = self.office.as_ref().is_some_and(|office| office.has_fetched);
         let wait = match self.phase {
             ClaimPhase::Candidate => None,
-            ClaimPhase::TakingOver => (self.waits == 0).then_some(HomeWait::Newest),
+            ClaimPhase::TakingOver if !has_fetched => (self.waits == 0).then_some(HomeWait::Newest),
+            // Only express deltas follow from this wait.
+            _ if has_fetched && (!lacks_base || self.waits > 0 || self.is_idle()) => None,
             _ if self.awaited >= Some(deltas) || self.waits == WAITS_MAX => None,
             _ => {
                 self.awaited = Some(deltas);
@@ -224,7 +252,9 @@ impl Claim {
         if !is_met || self.has_run_out(now_ms) {
             return;
         }
-        if self.phase == ClaimPhase::TakingOver {
+        if let Some(office) = &mut self.office {
+            office.has_fetched = true;
+        } else if self.phase == ClaimPhase::TakingOver {
             self.phase = ClaimPhase::Serving;
         } else {
             self.confirmed = self.confirmed.max(Some(deltas));
@@ -232,9 +262,11 @@ impl Claim {
     }
 }
 
-/// True if the nodes that agree are a majority of each set.
-pub(super) fn are_majorities(electorates: &[BTreeSet<NodeId>], agrees: impl Fn(NodeId) -> bool) -> bool {
-    electorates
-        .iter()
-        .all(|nodes| nodes.iter().filter(|node| agrees(**node)).count() >= Level::Quorum.of(nodes.len()))
+impl HolderFacts<'_> {
+    /// Returns the holder to which a home should hand over now.
+    pub(super) fn successor(&self, claim: &Claim) -> Option<NodeId> {
+        let fit = claim.supporters(self.now_ms).filter(|(_, is_fit)| *is_fit && claim.tenure().is_some());
+        let best = fit.map(|(node, _)| node).min_by_key(|node| self.rank(*node))?;
+        (!self.can_serve || !self.is_well || self.rank(best).0 < self.rank(self.own).0).then_some(best)
+    }
 }

@@ -6,10 +6,12 @@
 //! - A home hands over to a fit holder if it is unfit itself, or ranks lower. It also leaves when
 //!   it stops, loses the shard, needs another majority, or has had no client for a while.
 
-use super::claim::{Claim, TENURE_MS};
+use super::claim::Claim;
 use super::holder::HolderFacts;
-use super::promiser::{PROMISE_MS, Promiser};
+use super::promiser::{PROMISE_MS, Promiser, TENURE_MS};
+use super::rounds::ShardRounds;
 use super::tenure::{HomeState, Tenure};
+use super::vote::HolderVote;
 use crate::base::id::{NodeId, OriginId};
 use crate::base::planted::Bug;
 use crate::cluster::room::Room;
@@ -26,10 +28,11 @@ const SUCCESSION_MS: u64 = 1_000;
 
 /// This node's part in the choice.
 #[derive(Clone, Debug)]
-pub(super) struct HomeElection {
+pub(in crate::node) struct HomeElection {
     run: OriginId,
     promiser: Promiser,
     pub(super) claim: Option<Claim>,
+    pub(super) rounds: ShardRounds,
     /// The end of the time in which clients need a home, and of that in which this node does not
     /// stand, in milliseconds.
     wanted_until_ms: u64,
@@ -45,12 +48,13 @@ pub(super) struct HomeElection {
 }
 
 impl HomeElection {
-    pub(super) fn new(run: OriginId) -> HomeElection {
+    pub(super) fn new(run: OriginId, vote: HolderVote) -> HomeElection {
         let (promiser, ended, told) = Default::default();
         HomeElection {
             run,
             promiser,
             claim: None,
+            rounds: ShardRounds::new(run, vote),
             wanted_until_ms: 0,
             rests_until_ms: 0,
             named: None,
@@ -65,7 +69,7 @@ impl HomeElection {
     }
 
     pub(super) fn is_in_use(&self, now_ms: u64) -> bool {
-        self.claim.is_some() || now_ms < self.wanted_until_ms
+        self.claim.is_some() || now_ms < self.wanted_until_ms || self.rounds.vote.awaits_deltas()
     }
 
     /// True if this node must take all deltas of the shard, although its disk is nearly full.
@@ -85,13 +89,17 @@ impl HomeElection {
         let HolderFacts { now_ms, deltas, .. } = *facts;
         let holders_since = facts.membership.holders_since(facts.shard);
         let rules = &facts.members.queues;
+        if self.rounds.needs_home(now_ms) {
+            self.want(now_ms);
+        }
         let is_wanted = now_ms < self.wanted_until_ms || rules.awaits(facts.shard);
         let request = if let Some(claim) = &mut self.claim {
             let successor = facts.successor(claim).or(claim.successor);
             claim.successor = successor;
             let is_needed = is_wanted
                 && (claim.tenure().is_some() || facts.can_fetch())
-                && claim.request.majority_since == rules.since;
+                && claim.request.majority_since == rules.since
+                && claim.request.has_rounds == facts.has_rounds;
             let leaves = claim.is_leaving() || successor.is_some() || !facts.can_serve || !is_needed;
             if leaves && claim.leave(deltas, now_ms) {
                 return self.end_claim(facts, successor.filter(|_| is_wanted), outputs);
@@ -107,6 +115,7 @@ impl HomeElection {
                 deltas,
                 is_home: false,
                 lacks_room: false,
+                has_rounds: facts.has_rounds,
             };
             if now_ms < self.wanted_until_ms && is_free && !facts.is_in_region() {
                 self.rests_until_ms = now_ms + REST_MS;
@@ -125,7 +134,7 @@ impl HomeElection {
     }
 
     /// Takes a peer's message.
-    pub(super) fn hear(
+    pub(in crate::node) fn hear(
         &mut self,
         facts: &HolderFacts<'_>,
         from: NodeId,
@@ -175,7 +184,7 @@ impl HomeElection {
     }
 
     /// Takes note of the time and of the replica. Each step begins with this.
-    fn look(&mut self, facts: &HolderFacts<'_>, outputs: &mut Vec<Output>) {
+    pub(super) fn look(&mut self, facts: &HolderFacts<'_>, outputs: &mut Vec<Output>) {
         self.promiser
             .look(facts.is_complete.then(|| facts.membership.holders_since(facts.shard)), facts.now_ms);
         // A replica that is rebuilt counts its deltas anew.
@@ -194,8 +203,13 @@ impl HomeElection {
     ) -> Option<PromiseContent> {
         let before = self.promiser.given(facts.now_ms);
         // A home would wait in vain for this holder's copy.
-        let is_stuck = facts.room == Room::None && facts.deltas < request.deltas;
+        let lacks_writes = facts.deltas < request.deltas || self.rounds.vote.offer_of(from).is_some();
+        let is_stuck = facts.room == Room::None && lacks_writes;
+        // A home without rounds would apply writes that no majority has.
+        let is_outdated =
+            facts.has_rounds && !request.has_rounds && !facts.planted.has(Bug::OldHomeSupported);
         if is_stuck
+            || is_outdated
             || request.majority_since != facts.members.queues.since
             || !self.promiser.promise(from, request, facts.now_ms, facts.is_alone(), facts.planted)
         {

@@ -1,19 +1,22 @@
 //! This node as a holder of one shard, at the moment of a step in the choice of its home.
 
-use super::claim::{Claim, are_majorities};
 use crate::base::id::{NodeId, ShardId};
 use crate::base::planted::{Bug, Planted};
+use crate::causal::version_vector::VersionVector;
 use crate::cluster::coordinator::QueueMajority;
 use crate::cluster::room::Room;
 use crate::message::Message;
 use crate::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
+use crate::message::queue_round::{VoteCluster, VoteScope};
+use crate::node::clients::level::Level;
 use crate::node::cluster::membership::Membership;
 use crate::node::{Members, Output};
+use crate::replica::Replica;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// The facts about this node as a holder of one shard.
-pub(super) struct HolderFacts<'a> {
+pub(in crate::node) struct HolderFacts<'a> {
     pub(super) shard: ShardId,
     pub(super) own: NodeId,
     pub(super) now_ms: u64,
@@ -26,12 +29,36 @@ pub(super) struct HolderFacts<'a> {
     /// True if the disk is fast and has room, and the node has caught up since its start.
     pub(super) is_well: bool,
     pub(super) room: Room,
+    /// True if the disk has room for all deltas of the shard.
+    pub(super) takes_deltas: bool,
+    /// True after the switch to format 11, from which on writes are committed in rounds.
+    pub(super) has_rounds: bool,
+    pub(super) scope: VoteScope,
+    pub(super) replica: &'a Replica,
     pub(super) membership: &'a Membership,
     pub(super) members: &'a Members,
     pub(super) planted: Planted,
 }
 
+/// Returns the parts of the cluster map on which the votes on a shard depend.
+pub(super) fn scope_of(membership: &Membership, shard: ShardId) -> VoteScope {
+    let lineage = membership.map().map(|map| map.lineage);
+    let cluster =
+        lineage.map(|it| VoteCluster { founder: it.founder, recovery: (it.recoveries, it.recoverer) });
+    let majority_since = membership.members().map_or(0, |members| members.queues.since);
+    VoteScope {
+        cluster: cluster.unwrap_or_default(),
+        holders_since: membership.holders_since(shard),
+        majority_since,
+    }
+}
+
 impl HolderFacts<'_> {
+    /// True if the replica is in service, and has everything that a vector covers.
+    pub(super) fn has(&self, vector: &VersionVector) -> bool {
+        !self.replica.is_out_of_service() && self.replica.vector().includes(vector)
+    }
+
     /// Returns the majority that a new home needs.
     pub(super) fn majority(&self) -> &QueueMajority {
         let majority = &self.members.queues.majority;
@@ -79,13 +106,6 @@ impl HolderFacts<'_> {
         node == self.own || self.membership.is_connected(node)
     }
 
-    /// Returns the holder to which a home should hand over now.
-    pub(super) fn successor(&self, claim: &Claim) -> Option<NodeId> {
-        let fit = claim.supporters(self.now_ms).filter(|(_, is_fit)| *is_fit && claim.tenure().is_some());
-        let best = fit.map(|(node, _)| node).min_by_key(|node| self.rank(*node))?;
-        (!self.can_serve || !self.is_well || self.rank(best).0 < self.rank(self.own).0).then_some(best)
-    }
-
     /// Returns the sort key of a candidate. Lower ones go first.
     pub(super) fn rank(&self, node: NodeId) -> ((bool, usize), NodeId) {
         let rules = &self.members.queues;
@@ -108,4 +128,11 @@ impl HolderFacts<'_> {
         let message = PromiseMessage { shard: self.shard, request, content };
         Output::Send { to, message: Message::Promise(message) }
     }
+}
+
+/// True if the nodes that agree are a majority of each set.
+pub(super) fn are_majorities(electorates: &[BTreeSet<NodeId>], agrees: impl Fn(NodeId) -> bool) -> bool {
+    electorates
+        .iter()
+        .all(|nodes| nodes.iter().filter(|node| agrees(**node)).count() >= Level::Quorum.of(nodes.len()))
 }

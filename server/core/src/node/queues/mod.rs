@@ -2,24 +2,36 @@
 //!
 //! 1. A node that has clients [claims](claim) the shard, and needs [promises](promiser) from a
 //!    majority of its holders. A promise outlasts the time for which the home relies on it.
-//! 2. A new home first fetches what a majority has.
-//! 3. A reply waits until a majority has all that the home had. That counts only within the tenure.
+//! 2. The home collects its [writes] in rounds. No replica applies a round until a majority has
+//!    stored it in its [vote]. So replicas have only committed writes.
+//! 3. A new home first takes [office]: it ends the round that its predecessor has left open.
 //! 4. The deltas of a [unit](super::clients::unit) are applied together everywhere.
 //!
-//! So a home has every write that an earlier one has confirmed. All state is in memory. An
-//! operator chooses [the majority](crate::cluster::coordinator::QueueMajority).
+//! Writes are safe by the votes alone. The promises let the home read without asking. An operator
+//! chooses [the majority](crate::cluster::coordinator::QueueMajority).
+//!
+//! Until the switch to format 11 there are no rounds. The home applies a write at once, and its
+//! reply waits until a majority has all that the home had.
 
 pub(super) mod tenure;
 mod promiser;
 mod express;
-mod claim;
 mod holder;
+mod vote;
+mod canvass;
+mod office;
+mod claim;
+mod rounds;
 mod election;
+pub(super) mod writes;
 
 use super::clients::condition::{Condition, Wait};
 use super::clients::level::Level;
 use super::clients::waits::Waiter;
-use super::{Members, Node, Output};
+use super::cluster::membership::Membership;
+use super::replication::polls::Polls;
+use super::shard::Shards;
+use super::{Config, Members, Node, Now, Output, Turn};
 use crate::base::id::{Dot, NodeId, OriginId, ShardId};
 use crate::base::name::ShardCount;
 use crate::base::planted::{Bug, Planted};
@@ -27,13 +39,18 @@ use crate::causal::version_vector::VersionVector;
 use crate::cluster::coordinator::{ClusterCommand, QueueRules};
 use crate::cluster::health::SLOW_MEMORY_MS;
 use crate::cluster::room::Room;
-use crate::message::promise::PromiseMessage;
+use crate::message::PollId;
+use crate::message::queue_round::QueueRound;
+use crate::store::storage::{Read, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use claim::{HomeWait, TENURE_MS};
+use claim::{Claim, HomeWait};
 use election::HomeElection;
 use express::Express;
-use holder::HolderFacts;
+use holder::{HolderFacts, scope_of};
+use promiser::TENURE_MS;
+use vote::HolderVote;
+use writes::QueueDraft;
 
 /// Maximum gain of the cluster time that counts as rounding and not as a step, in milliseconds.
 const ROUNDING_MS: i64 = 2;
@@ -42,6 +59,8 @@ const ROUNDING_MS: i64 = 2;
 #[derive(Clone, Debug)]
 pub(crate) struct QueueHomes {
     shards: BTreeMap<ShardId, HomeElection>,
+    /// The round that is being made.
+    pub(crate) draft: Option<QueueDraft>,
     /// True if this node is about to stop.
     pub(crate) is_stopping: bool,
     /// The time until which the disk counts as slow, in milliseconds.
@@ -52,9 +71,69 @@ pub(crate) struct QueueHomes {
 }
 
 impl QueueHomes {
-    pub(crate) fn new(shards: ShardCount, run: OriginId) -> QueueHomes {
-        let shards = shards.queue_shards().map(|shard| (shard, HomeElection::new(run)));
-        QueueHomes { shards: shards.collect(), is_stopping: false, slow_until_ms: 0, steady: BTreeMap::new() }
+    /// Reads the votes. `is_intact` is false for a disk that may have lost some.
+    pub(crate) fn open(
+        disk: &dyn Read,
+        config: &Config,
+        run: OriginId,
+        is_intact: bool,
+    ) -> Result<QueueHomes, StorageError> {
+        let open = |shard| Ok((shard, HomeElection::new(run, HolderVote::open(disk, shard, is_intact)?)));
+        let shards = config.shards.queue_shards().map(open).collect::<Result<_, StorageError>>()?;
+        Ok(QueueHomes { shards, draft: None, is_stopping: false, slow_until_ms: 0, steady: BTreeMap::new() })
+    }
+
+    pub(crate) fn has_queues(&self, shard: ShardId) -> bool {
+        self.shards.contains_key(&shard)
+    }
+
+    /// False if a shard has queue databases, and this node has yet to copy the votes on them.
+    pub(crate) fn has_copied_votes(&self, shard: ShardId, membership: &Membership) -> bool {
+        self.shards.get(&shard).is_none_or(|it| it.rounds.vote.is_copied(scope_of(membership, shard)))
+    }
+
+    /// Returns the last delta of a round that this node has accepted and not applied.
+    pub(crate) fn open_delta(&self, shard: ShardId, shards: &Shards) -> Option<Dot> {
+        self.shards.get(&shard)?.rounds.vote.open_delta(shards[shard].replica.vector())
+    }
+
+    /// Returns the shards with a committed round that is not applied here.
+    pub(crate) fn committed(&self) -> Vec<ShardId> {
+        let committed = self.shards.iter().filter(|(_, it)| it.rounds.vote.committed_round().is_some());
+        committed.map(|(shard, _)| *shard).collect()
+    }
+
+    /// Keeps a peer's poll of some shards until their open rounds have ended.
+    pub(crate) fn hold_poll(
+        &mut self,
+        now: Now,
+        (from, id): (NodeId, PollId),
+        polled: Vec<ShardId>,
+        membership: &Membership,
+        shards: &Shards,
+    ) {
+        for shard in polled {
+            // The peer asks again if this node may have forgotten a round.
+            if self.has_copied_votes(shard, membership)
+                && let Some(election) = self.shards.get_mut(&shard)
+            {
+                election.rounds.hold_poll(now, from, id, shards[shard].replica.vector());
+            }
+        }
+    }
+
+    /// Lets the polls be answered whose rounds have ended.
+    pub(crate) fn release_polls(&mut self, shards: &Shards, polls: &mut Polls) {
+        for (shard, election) in &mut self.shards {
+            election.rounds.release_polls(*shard, shards, polls);
+        }
+    }
+
+    /// Writes the votes that have changed, and tells the holders of committed rounds.
+    pub(crate) fn end_turn(&mut self, membership: &Membership, turn: &mut Turn, planted: Planted) {
+        for (shard, election) in &mut self.shards {
+            election.rounds.end_turn(*shard, membership, turn, planted);
+        }
     }
 
     /// Takes note whether the last syncs were slow.
@@ -80,16 +159,13 @@ impl QueueHomes {
 
     /// True if this node may write to the queue databases of a shard.
     pub(crate) fn admits(&self, shard: ShardId, now_ms: u64) -> bool {
-        let claim = self.shards.get(&shard).and_then(|election| election.claim.as_ref());
-        claim.is_some_and(|claim| claim.admits(now_ms))
+        let is_in_round = self.draft.as_ref().is_some_and(|it| it.shard == shard && it.before.is_some());
+        self.claim(shard).is_some_and(|claim| claim.admits(now_ms) && (is_in_round || claim.writes_at_once()))
     }
 
     /// Returns the free space that a majority has for the writes of this node as a home.
     pub(crate) fn room(&self, shard: ShardId) -> Room {
-        self.shards
-            .get(&shard)
-            .and_then(|election| election.claim.as_ref())
-            .map_or(Room::Enough, |claim| claim.room)
+        self.claim(shard).map_or(Room::Enough, |claim| claim.room)
     }
 
     /// Returns the room that this node's disk has for the deltas of a shard. If a home needs this
@@ -128,6 +204,19 @@ impl QueueHomes {
         }
     }
 
+    fn claim(&self, shard: ShardId) -> Option<&Claim> {
+        self.shards.get(&shard)?.claim.as_ref()
+    }
+
+    /// Proposes the writes of clients.
+    fn propose(&mut self, shard: ShardId, round: QueueRound, now_ms: u64) {
+        let HomeElection { claim, rounds, .. } = self.shards.get_mut(&shard).expect("the shard has a home");
+        let office = claim.as_mut().and_then(|claim| claim.office.as_mut()).expect("the home has rounds");
+        assert!(office.is_idle(), "{shard:?} has two open rounds");
+        rounds.proposed = round.last();
+        office.propose(round, &mut rounds.vote, &mut rounds.canvass, now_ms);
+    }
+
     /// Returns the next wait that this node needs as a home, and counts it as open.
     fn next_wait(
         &mut self,
@@ -136,9 +225,11 @@ impl QueueHomes {
         now_ms: u64,
         planted: Planted,
     ) -> Option<(Waiter, Wait)> {
-        let claim = self.shards.get_mut(&shard)?.claim.as_mut()?;
+        let HomeElection { claim, rounds, .. } = self.shards.get_mut(&shard)?;
+        let claim = claim.as_mut()?;
+        let lacks_base = rounds.canvass.is_waiting_for(rounds.vote.round().id);
         let level = if claim.majority.needs_all() { Level::Quorum } else { Level::RegionQuorum };
-        let (until, deadline_ms) = match claim.next_wait(vector.deltas())? {
+        let (until, deadline_ms) = match claim.next_wait(vector.deltas(), lacks_base)? {
             HomeWait::Newest if planted.has(Bug::HomeLacksWrites) => (Condition::Arrived(vector.clone()), 0),
             HomeWait::Newest => (Condition::Newest(level), now_ms + TENURE_MS),
             HomeWait::Copied if planted.has(Bug::HomeConfirmsAlone) => {
@@ -164,11 +255,6 @@ impl QueueHomes {
 }
 
 impl Node {
-    /// Takes a peer's message about a promise.
-    pub(crate) fn hear_promise(&mut self, from: NodeId, message: PromiseMessage) {
-        self.elect(message.shard, |election, facts, outputs| election.hear(facts, from, message, outputs));
-    }
-
     /// Does what is due for the shards whose homes are in use, or for all. The waits that it begins
     /// share the poll at the end of the turn.
     pub(crate) fn advance_homes(&mut self, is_for_all: bool) {
@@ -182,8 +268,8 @@ impl Node {
         }
     }
 
-    /// Runs a step of an election, and then the waits and outputs that follow from it.
-    fn elect(
+    /// Runs a step of an election, and then the votes, waits and outputs that follow from it.
+    pub(super) fn elect(
         &mut self,
         shard: ShardId,
         act: impl FnOnce(&mut HomeElection, &HolderFacts<'_>, &mut Vec<Output>),
@@ -204,15 +290,24 @@ impl Node {
             && !self.shards[shard].replica.is_out_of_service()
             && !self.readiness.is_in_bootstrap()
             && !self.homes.is_stopping;
+        let replica = &self.shards[shard].replica;
+        let is_well =
+            now_ms >= self.homes.slow_until_ms && self.room == Room::Enough && self.lack().is_none();
+        let has_rounds = self.versions.own().has_format(11);
         let facts = HolderFacts {
             shard,
             own,
             now_ms,
-            deltas: self.shards[shard].replica.vector().deltas(),
+            deltas: replica.vector().deltas(),
             is_complete,
             can_serve,
-            is_well: now_ms >= self.homes.slow_until_ms && self.room == Room::Enough && self.lack().is_none(),
+            // A repair holds up the committed rounds.
+            is_well: is_well && !(has_rounds && replica.is_frozen()),
             room: self.room,
+            takes_deltas: self.has_room_for(shard),
+            has_rounds,
+            scope: scope_of(&self.membership, shard),
+            replica,
             membership: &self.membership,
             members,
             planted,
@@ -220,14 +315,16 @@ impl Node {
         let election = self.homes.shards.get_mut(&shard).expect("the shard has a queue database");
         let before = election.claim.as_ref().map(|claim| claim.began_ms);
         act(election, &facts, &mut self.turn.outputs);
+        if has_rounds {
+            election.rounds.advance(&facts, election.claim.as_mut(), &mut self.turn.outputs);
+        }
         if before.is_some() && election.claim.as_ref().map(|claim| claim.began_ms) != before {
             self.waits.forget_home(shard);
         }
-        // A wait may end at once.
-        while let Some((waiter, wait)) =
-            self.homes.next_wait(shard, self.shards[shard].replica.vector(), now_ms, planted)
-        {
+        if let Some((waiter, wait)) = self.homes.next_wait(shard, replica.vector(), now_ms, planted) {
             self.begin_wait(now_ms, waiter, wait);
+            // The wait may have ended at once, and the home can go on.
+            return self.elect(shard, HomeElection::look);
         }
         let state = self.homes.shards.get_mut(&shard).and_then(|election| election.news(own, now_ms));
         self.turn.outputs.extend(state.map(|state| Output::Home { shard, state }));

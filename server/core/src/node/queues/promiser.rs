@@ -11,6 +11,9 @@ use crate::message::promise::PromiseRequest;
 
 /// Time for which a promise binds, in milliseconds.
 pub(super) const PROMISE_MS: u64 = 3_000;
+/// Time after a request for which a home relies on the promises, in milliseconds. A candidate gives
+/// up after as long. The rest of a promise allows for clocks that differ.
+pub(super) const TENURE_MS: u64 = PROMISE_MS - 1_000;
 
 /// The state of a holder.
 #[derive(Clone, Debug, Default)]

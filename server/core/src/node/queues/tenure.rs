@@ -23,6 +23,9 @@ pub struct Tenure {
     pub until_ms: u64,
     /// False while the home hands its role over.
     pub is_open: bool,
+    /// True if commands run in rounds. Otherwise their replies wait for `confirmed`, as they do
+    /// until the switch to format 11.
+    pub has_rounds: bool,
     /// Number of deltas of the replica that a majority had within this tenure.
     pub confirmed: Option<u64>,
     /// The free space that a majority has on its disks.

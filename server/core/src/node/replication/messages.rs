@@ -13,10 +13,10 @@ use crate::node::savepoint::BeforeWrites;
 use crate::node::shard::Shard;
 use crate::node::{Node, Now, Output, Step};
 use crate::repair::parking::DeltaUnit;
-use crate::replica::Gate;
 use crate::replica::delta_log::{self, Rest};
+use crate::replica::{Gate, Replica};
 use crate::store::rows;
-use crate::store::storage::{Disk, Overlay, StorageError};
+use crate::store::storage::{Disk, Overlay, Read, StorageError};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter;
@@ -48,23 +48,6 @@ impl Node {
     fn room_for(&self, shard: ShardId) -> Room {
         let room = self.homes.room_for_deltas(self.room, shard, self.stepped_ms);
         room.for_shard(shard == self.config.shards.system(), self.membership.moves_here(shard))
-    }
-
-    /// Drops the deltas of a peer for which there is no room. Returns true if there were any.
-    fn drop_unfit(&mut self, shard: ShardId, deltas: &mut Vec<Arc<Delta>>) -> bool {
-        let room = self.room_for(shard);
-        if room == Room::Enough {
-            return false;
-        }
-        let count = deltas.len();
-        let state = &mut self.shards[shard];
-        state.backlog.note(deltas, state.replica.vector());
-        if room == Room::None {
-            deltas.clear();
-        } else if !state.takes_all(room) {
-            keep_removals(deltas, state.replica.vector());
-        }
-        deltas.len() < count
     }
 
     /// Takes the deltas that an older database of this node still had.
@@ -149,6 +132,7 @@ impl Node {
             | Message::Strong(_)
             | Message::Promise(_)
             | Message::Rights(_)
+            | Message::Vote(_)
             | Message::Channel(_) => {
                 unreachable!("the message has a shard")
             }
@@ -158,7 +142,7 @@ impl Node {
 
     /// Takes deltas that were just made. Returns the version vector of their author, unless nothing
     /// can be pulled. Earlier deltas may be missing, and so are these if there is no room.
-    fn fresh(
+    pub(crate) fn fresh(
         &mut self,
         step: Step<'_>,
         from: NodeId,
@@ -174,7 +158,7 @@ impl Node {
         }
         let mut has = last.past();
         has.raise(last.dot);
-        self.drop_unfit(shard, &mut deltas);
+        drop_unfit(self.room_for(shard), &mut self.shards[shard], &mut deltas);
         self.take_in(step, from, shard, deltas)?;
         Ok(Some(has))
     }
@@ -196,7 +180,7 @@ impl Node {
         }
         let before = replica.vector().clone();
         self.count_pulled(step.now, from, (number, shard), &deltas);
-        let has_unfit = self.drop_unfit(shard, &mut deltas);
+        let has_unfit = drop_unfit(self.room_for(shard), &mut self.shards[shard], &mut deltas);
         self.shards[shard].backlog.is_stalled = has_unfit || rest == Rest::Truncated;
         self.take_in(step, from, shard, deltas)?;
         let has_progress = *self.shards[shard].replica.vector() != before;
@@ -220,23 +204,25 @@ impl Node {
         shard: ShardId,
         deltas: Vec<Arc<Delta>>,
     ) -> Result<(), StorageError> {
-        let mut deltas = deltas.into_iter().peekable();
-        while let Some(first) = deltas.next() {
-            let origin = first.dot.origin;
-            let mut unit: DeltaUnit = [first].into();
-            unit.extend(iter::from_fn(|| deltas.next_if(|next| next.continues && next.dot.origin == origin)));
+        for unit in units(deltas) {
+            let origin = unit[0].dot.origin;
             if let Some(delta) = unit.iter().find(|delta| !belongs(delta, shard, self.config.shards)) {
                 self.turn.outputs.push(Output::Misplaced { shard, dot: delta.dot, from });
                 continue;
             }
             if origin == self.shards[shard].replica.author() {
-                unit.iter().try_for_each(|delta| self.check_own(step.disk, from, shard, delta))?;
+                let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
+                for delta in &unit {
+                    if !is_own(&rows, &self.shards[shard].replica, delta)? {
+                        self.turn.outputs.push(Output::OriginShared { shard, dot: delta.dot, from });
+                    }
+                }
                 continue;
             }
             unit.iter().for_each(|delta| self.observe(step.now, delta));
             let state = &mut self.shards[shard];
             let gate = match state.replica.gate(&unit[0]) {
-                Gate::Ready => self.apply_received(step, shard, unit)?,
+                Gate::Ready => self.apply_received(step, shard, unit, false)?,
                 Gate::Blocked => {
                     state.parking.park(unit, self.config.parked_bytes_max);
                     continue;
@@ -250,13 +236,14 @@ impl Node {
         self.apply_parked(step, shard)
     }
 
-    /// Applies a decoded unit whose first delta the gate let through. If the gate stops another
-    /// one, nothing is applied, and its verdict is returned.
-    fn apply_received(
+    /// Applies a decoded unit of a round, or one whose first delta the gate let through. If the
+    /// gate stops a delta, nothing is applied, and its verdict is returned.
+    pub(crate) fn apply_received(
         &mut self,
         step: Step<'_>,
         shard: ShardId,
         unit: DeltaUnit,
+        is_of_round: bool,
     ) -> Result<Gate, StorageError> {
         let before = (unit.len() > 1).then(|| {
             let mut before = BeforeWrites::new(self);
@@ -266,36 +253,26 @@ impl Node {
         let mut outcome = Ok(Gate::Ready);
         for (index, mut delta) in unit.into_iter().enumerate() {
             let replica = &self.shards[shard].replica;
-            let gate = if index == 0 { Gate::Ready } else { replica.gate(&delta) };
-            outcome = if gate == Gate::Ready {
-                replica.look_up(Arc::make_mut(&mut delta));
-                self.apply(step, &delta, shard).map(|()| gate)
-            } else {
-                Ok(gate)
-            };
+            outcome = Ok(if index == 0 && !is_of_round { Gate::Ready } else { replica.gate(&delta) });
+            // No replica has applied a round before, so its wipes cannot wait for a repair.
+            if outcome == Ok(Gate::NeedsRepair) && is_of_round {
+                let rows = Overlay { disk: step.disk, batch: &self.turn.batch };
+                let can_replay = replica.can_replay(&rows, &self.origins, &delta);
+                outcome = can_replay.map(|can| if can { Gate::Ready } else { Gate::NeedsRepair });
+            }
+            if outcome == Ok(Gate::Ready) {
+                // The vote shares the deltas of a round, and most need no copy.
+                if delta.deps.is_partly_unknown() {
+                    replica.look_up(Arc::make_mut(&mut delta));
+                }
+                outcome = self.apply(step, &delta, shard).map(|()| Gate::Ready);
+            }
             if outcome != Ok(Gate::Ready) {
                 break;
             }
         }
         before.into_iter().for_each(|before| before.end(self, outcome == Ok(Gate::Ready)));
         outcome
-    }
-
-    /// Checks a delta that came back to its author. If this run did not make it, a clone of this
-    /// run did.
-    fn check_own(
-        &mut self,
-        disk: &dyn Disk,
-        from: NodeId,
-        shard: ShardId,
-        delta: &Delta,
-    ) -> Result<(), StorageError> {
-        let rows = Overlay { disk, batch: &self.turn.batch };
-        let is_cut = self.shards[shard].replica.low().covers(delta.dot);
-        if !is_cut && rows::get_delta(&rows, shard, delta.dot)?.as_ref() != Some(delta) {
-            self.turn.outputs.push(Output::OriginShared { shard, dot: delta.dot, from });
-        }
-        Ok(())
     }
 
     /// Moves the clock past the stamp of a delta, if that is not too far ahead.
@@ -321,7 +298,7 @@ impl Node {
             let unit = parking.take(dot).expect("the delta was found just now");
             if gate == Gate::Ready {
                 // A unit that needs a repair is pulled again, from a peer that can be its source.
-                self.apply_received(step, shard, unit)?;
+                self.apply_received(step, shard, unit, false)?;
             }
         }
         Ok(())
@@ -364,8 +341,42 @@ impl Node {
     }
 }
 
+/// Drops the deltas of a peer for which there is no room. Returns true if there were any.
+fn drop_unfit(room: Room, state: &mut Shard, deltas: &mut Vec<Arc<Delta>>) -> bool {
+    if room == Room::Enough {
+        return false;
+    }
+    let count = deltas.len();
+    state.backlog.note(deltas, state.replica.vector());
+    if room == Room::None {
+        deltas.clear();
+    } else if !state.takes_all(room) {
+        keep_removals(deltas, state.replica.vector());
+    }
+    deltas.len() < count
+}
+
+/// Checks a delta that came back to its author. If this run did not make it, a clone of this run
+/// did.
+fn is_own(rows: &dyn Read, replica: &Replica, delta: &Delta) -> Result<bool, StorageError> {
+    Ok(replica.low().covers(delta.dot)
+        || rows::get_delta(rows, replica.shard(), delta.dot)?.as_ref() == Some(delta))
+}
+
+/// Iterates over the units of some deltas.
+pub(crate) fn units(deltas: Vec<Arc<Delta>>) -> impl Iterator<Item = DeltaUnit> {
+    let mut deltas = deltas.into_iter().peekable();
+    iter::from_fn(move || {
+        let first = deltas.next()?;
+        let origin = first.dot.origin;
+        let mut unit: DeltaUnit = [first].into();
+        unit.extend(iter::from_fn(|| deltas.next_if(|next| next.continues && next.dot.origin == origin)));
+        Some(unit)
+    })
+}
+
 /// True if all keys of a delta lie in the shard for which it came.
-fn belongs(delta: &Delta, shard: ShardId, shards: ShardCount) -> bool {
+pub(crate) fn belongs(delta: &Delta, shard: ShardId, shards: ShardCount) -> bool {
     (delta.flush.is_none() || shard != shards.system())
         && delta.changes.iter().all(|change| shards.shard_of(&change.bucket, &change.key) == shard)
 }

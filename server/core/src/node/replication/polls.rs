@@ -322,9 +322,10 @@ impl Node {
             }
         }
         for (to, id, scope, wall_ms) in core::mem::take(&mut self.polls.to_answer) {
+            let is_committed = matches!(scope, PollScope::Committed(_));
             let (since, shards) = match scope {
                 PollScope::ChangedSince(since) => (Some(since), self.shards.changed_since(since)),
-                PollScope::Shards(shards) => (None, shards),
+                PollScope::Shards(shards) | PollScope::Committed(shards) => (None, shards),
             };
             let is_reported = |shard: &ShardId| {
                 // A faulty peer may ask for a shard that does not exist.
@@ -346,7 +347,8 @@ impl Node {
             let (changes, epoch, is_intact) =
                 (self.polls.changes, self.membership.epoch(), self.membership.is_intact());
             let key_times = self.key_window.times(&self.shards);
-            let report = Report { id, since, changes, wall_ms, epoch, is_intact, key_times, replicas };
+            let report =
+                Report { id, since, is_committed, changes, wall_ms, epoch, is_intact, key_times, replicas };
             self.turn.outputs.push(Output::Send { to, message: Message::Report(report) });
         }
         if core::mem::take(&mut self.polls.has_news) {
@@ -381,7 +383,7 @@ impl Node {
             self.shards[*shard].replica.anchors().look_up(vector);
         }
         if report.since.is_none() {
-            self.hear_replicas(step, from, report.id, report.replicas)?;
+            self.hear_replicas(step, from, report)?;
         } else if is_news {
             self.take_changes(step.now, from, report, is_first)?;
         }

@@ -35,6 +35,7 @@ use crate::causal::delta::Delta;
 use crate::causal::version_vector::VersionVector;
 use crate::message::Message;
 use crate::node::{Config, Node, Now, Output};
+use crate::replica::Replica;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -337,6 +338,12 @@ impl PulledPeer {
     }
 }
 
+/// True if a replica should be repaired from a peer with this version vector, rather than sent the
+/// peer's log: the replica is empty, and the peer has applied much.
+fn is_repair_better(replica: &Replica, vector: &VersionVector, config: &Config) -> bool {
+    replica.vector().is_empty() && vector.deltas() >= config.repair_empty_min
+}
+
 impl Node {
     /// Plans to pull or repair what is lacking of the state that a peer has reported. The first
     /// report after the peer has connected shows deltas that are not on their way, so they are due
@@ -352,7 +359,7 @@ impl Node {
         if vector.is_empty() {
             self.shards[shard].sources.remove(&from);
         }
-        if self.is_repair_better(shard, &vector) {
+        if is_repair_better(&self.shards[shard].replica, &vector, &self.config) {
             self.pulls.offer(from, shard, vector, false, now.mono_ms);
             return self.want_repair(now, shard, from);
         }
@@ -364,18 +371,12 @@ impl Node {
     /// Pulls or repairs what is lacking after a peer has sent new deltas, and had `vector` then. It
     /// lies before those deltas, or they were not taken.
     pub(crate) fn pull_gap(&mut self, now: Now, from: NodeId, shard: ShardId, vector: VersionVector) {
-        if self.is_repair_better(shard, &vector) {
+        if is_repair_better(&self.shards[shard].replica, &vector, &self.config) {
             self.want_repair(now, shard, from);
         } else if self.shards[shard].replica.lacks(&vector) {
             self.pulls.offer(from, shard, vector, true, now.mono_ms);
             self.pull_from_all(now);
         }
-    }
-
-    /// True if a replica should be repaired from a peer with this version vector, rather than sent
-    /// the peer's log: the replica is empty, and the peer has applied much.
-    fn is_repair_better(&self, shard: ShardId, vector: &VersionVector) -> bool {
-        self.shards[shard].replica.vector().is_empty() && vector.deltas() >= self.config.repair_empty_min
     }
 
     /// Counts the deltas of an answer for the peer's window, and for the limit of the rate.

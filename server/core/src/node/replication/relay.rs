@@ -69,6 +69,11 @@ impl FreshDeltas {
         self.0.truncate(count);
     }
 
+    /// Removes and returns the deltas after the first `count`.
+    pub(crate) fn split_off(&mut self, count: usize) -> Vec<Arc<Delta>> {
+        self.0.drain(count..).map(|(_, delta)| delta.into()).collect()
+    }
+
     /// Sends the deltas to the connected holders.
     pub(crate) fn send(&mut self, membership: &Membership, polls: &Polls, outputs: &mut Vec<Output>) {
         let mut by_shard: BTreeMap<ShardId, Vec<Arc<Delta>>> = BTreeMap::new();

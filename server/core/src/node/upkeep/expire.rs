@@ -7,8 +7,9 @@
 //! ```
 //!
 //! After `Copying`, a holder shows a listed generation only if it has an extension that this node
-//! lacked. `Fetching` brings that extension, which strikes the key from the list. A repair brings
-//! rows without their deltas, so it ends the round.
+//! lacked. `Fetching` brings that extension, which strikes the key from the list. In a queue
+//! database it may be in an open round, which `Fetching` waits for. A repair brings rows without
+//! their deltas, so it ends the round.
 //!
 //! All holders must answer. A majority is enough for keys that expired `expiry_grace_ms` ago, but
 //! never for leftovers. These also stay for that time after the removal of a data node, or the
@@ -117,7 +118,7 @@ impl Node {
             PurgePhase::Listed => {
                 (PurgePhase::Copying, Some(Condition::Copied(state.replica.vector().clone(), round.level)))
             }
-            PurgePhase::Copying => (PurgePhase::Fetching, Some(Condition::Newest(round.level))),
+            PurgePhase::Copying => (PurgePhase::Fetching, Some(Condition::Committed(round.level))),
             PurgePhase::Fetching => (PurgePhase::Deleting, None),
             phase => unreachable!("the purge of {shard:?} waits while it is {phase:?}"),
         };

@@ -36,11 +36,6 @@ impl Node {
             || self.wants_round()
     }
 
-    /// Returns the number of deltas cut off the logs since the start.
-    pub fn deltas_cut(&self) -> u64 {
-        self.deltas_cut
-    }
-
     /// Takes note of the members of the cluster. Copies must prove that they are complete if their
     /// holders have changed. Logs that were kept for a former holder can be cut now.
     pub(crate) fn set_members(&mut self, members: Members) {

@@ -74,6 +74,7 @@ pub(super) const META_WIPE: u8 = 21;
 pub(super) const META_STRANGERS: u8 = 22;
 pub(super) const META_SETTLED: u8 = 23;
 pub(super) const META_RESIDENCE: u8 = 24;
+pub(super) const META_VOTE: u8 = 25;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::store::storage::Space::Stage):
 /// their kind.

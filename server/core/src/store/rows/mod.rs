@@ -42,6 +42,7 @@
 //! Meta   16                                                 nodes that have come and are no members
 //! Meta   17                                                 shards in which rights may be spent
 //! Meta   18                                                 region, and the opened placements
+//! Meta   19 shard(2)                                        vote on the rounds of queue databases
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! Stage  shard(2) 03 row                                    slot as it was before a rebuild
@@ -94,6 +95,7 @@ mod settled;
 mod strangers;
 mod tally;
 mod version;
+mod votes;
 mod wipes;
 
 pub(crate) use anchors::{delete_anchored, get_anchors, put_anchor, put_anchored};
@@ -126,6 +128,7 @@ pub(crate) use sealed::{CHECKSUM_BYTES, is_whole, open_row, seal};
 pub(crate) use strangers::{Strangers, get_strangers, put_strangers};
 pub(crate) use tally::{Reweighed, Tally};
 pub(crate) use version::{get_version, put_version};
+pub(crate) use votes::{get_vote, put_vote};
 pub(crate) use wipes::{WipeRow, delete_wipe, put_wipe, wipes};
 
 pub(crate) use cells::{

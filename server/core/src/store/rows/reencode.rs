@@ -190,6 +190,11 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             let body = get_coordinator(disk, |input| input.take(input.left()).map(<[u8]>::to_vec))?;
             put_coordinator(batch, body.ok_or_else(bad)?);
         }
+        keys::META_VOTE => {
+            let shard = ShardId(u16::from_be_bytes(row[1..].try_into().map_err(|_| bad())?));
+            let body = get_vote(disk, shard, |input| input.take(input.left()).map(<[u8]>::to_vec))?;
+            put_vote(batch, shard, body.ok_or_else(bad)?);
+        }
         keys::META_FLOOR => {
             let floor_ms = get_floor(disk)?;
             disk.get(Space::Meta, &[keys::META_FLOOR])?.ok_or_else(bad)?;

@@ -6,18 +6,21 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::ControlFlow;
+use smallvec::SmallVec;
 
 /// Changes that are written atomically. If a row is changed several times, the last change counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     rows: SortedRows<Option<Vec<u8>>>,
-    /// The previous state of each row that was changed since the savepoint, or else since the last
-    /// [`Batch::keep`].
+    /// The previous state of each row that was changed since the first savepoint, or else since the
+    /// last [`Batch::keep`].
     undo: Vec<FormerRow>,
     /// The keys of these rows, one after the other.
     undo_keys: Vec<u8>,
-    /// The length of `undo` at the last [`Batch::keep`], while there is a savepoint.
-    kept: Option<usize>,
+    /// The length of `undo` at the last [`Batch::keep`].
+    kept: usize,
+    /// The length of `undo` at each savepoint.
+    savepoints: SmallVec<[usize; 2]>,
 }
 
 /// The state of a row in a batch before a change.
@@ -49,37 +52,36 @@ impl Batch {
 
     /// Keeps the changes so far: a later [`Batch::roll_back`] does not undo them.
     pub fn keep(&mut self) {
-        match &mut self.kept {
-            Some(kept) => *kept = self.undo.len(),
-            None => {
-                self.undo.clear();
-                self.undo_keys.clear();
-            }
+        if self.savepoints.is_empty() {
+            self.undo.clear();
+            self.undo_keys.clear();
         }
+        self.kept = self.undo.len();
     }
 
     /// True if there is no change since the last [`Batch::keep`].
     pub fn is_kept(&self) -> bool {
-        self.undo.len() == self.kept.unwrap_or(0)
+        self.undo.len() == self.kept
     }
 
     /// Undoes all changes since the last [`Batch::keep`].
     pub fn roll_back(&mut self) {
-        for FormerRow { space, key_at, change } in self.undo.drain(self.kept.unwrap_or(0)..).rev() {
+        for FormerRow { space, key_at, change } in self.undo.drain(self.kept..).rev() {
             self.rows.replace(space, &self.undo_keys[key_at..], change);
             self.undo_keys.truncate(key_at);
         }
     }
 
-    /// Sets a savepoint: even kept changes can be undone until it ends.
+    /// Sets a savepoint: even kept changes can be undone until it ends. Savepoints may be nested.
     pub(crate) fn set_savepoint(&mut self) {
-        assert!(self.undo.is_empty() && self.kept.is_none(), "a savepoint is set between two changes");
-        self.kept = Some(0);
+        assert!(self.is_kept(), "a savepoint is set between two changes");
+        self.savepoints.push(self.kept);
     }
 
-    /// Ends the savepoint, with or without the changes since then.
+    /// Ends the last savepoint, with or without the changes since then.
     pub(crate) fn end_savepoint(&mut self, keeps: bool) {
-        assert!(self.is_kept() && self.kept.take().is_some(), "a savepoint ends between two changes");
+        assert!(self.is_kept(), "a savepoint ends between two changes");
+        self.kept = self.savepoints.pop().expect("a savepoint was set");
         if keeps { self.keep() } else { self.roll_back() }
     }
 

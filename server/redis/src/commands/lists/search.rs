@@ -2,14 +2,16 @@
 
 use crate::call::{Budget, Call, Name, Outcome};
 use crate::commands::arguments::{count, is, signed_count};
-use crate::commands::elements;
+use crate::commands::elements::{self, ReadElement};
 use crate::commands::values::{self, ALL_RANKS};
 use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::query::plain_key::{PlainKey, PlainType};
+use meridian_core::types::elements::Elements;
 use meridian_core::types::list::{Item, ListChange, ListOp};
 use meridian_core::value::item_id::{End, ItemId};
+use meridian_core::value::score::Place;
 
 /// A search for the items with a value.
 struct Search<'a> {
@@ -24,17 +26,29 @@ impl Search<'_> {
     /// Returns the index and the id of each match.
     fn run(&self, key: &PlainKey<'_>, budget: &mut Budget) -> Result<Vec<(u64, ItemId)>, Error> {
         let (list, mut found, mut compared) = (key.list()?, Vec::new(), 0);
-        if self.matches == 0 && self.compared == 0 {
+        // BullMQ searches its list of active jobs once for each stalled job, in one script.
+        let is_timed = budget.is_timed();
+        let read: ReadElement<Item> = if is_timed { uncounted } else { elements::item };
+        if self.matches == 0 && self.compared == 0 && !is_timed {
             budget.expect(list.count())?;
         }
-        elements::visit(&list, ALL_RANKS, self.from, budget, elements::item, &mut |Item { id, blob }| {
+        elements::visit(&list, ALL_RANKS, self.from, budget, read, &mut |Item { id, blob }| {
             let index = if self.from == End::Front { compared } else { list.count() - 1 - compared };
             found.extend((blob.value == self.value).then_some((index, id)));
             compared += 1;
             Ok(compared != self.compared && (self.matches == 0 || (found.len() as u64) < self.matches))
         })?;
+        if is_timed {
+            budget.spend(found.len(), 0)?;
+        }
         Ok(found)
     }
+}
+
+/// Reads an item, and checks only the time of the script.
+fn uncounted(list: &Elements<'_>, place: &Place, budget: &mut Budget) -> Result<Item, Error> {
+    budget.spend(0, 0)?;
+    Ok(list.item(place)?)
 }
 
 fn end_of(signed: i64) -> End {

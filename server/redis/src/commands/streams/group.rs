@@ -39,7 +39,7 @@ pub(super) fn name(word: &[u8]) -> Result<GroupName, Error> {
 /// Refuses a command on groups in a database that merges.
 pub(super) fn check_database(call: &Call<'_>) -> Result<(), Error> {
     call.queue.map(drop).ok_or(Error::of(
-        "ERR consumer groups are supported only in queue databases (16 to 31): here a group would skip entries that other regions deliver late",
+        "ERR consumer groups are supported only in queue databases (16 to 31): here a group would skip entries that other regions deliver late. `meridian cluster queues --databases 0` lets the number 0 mean database 16",
     ))
 }
 

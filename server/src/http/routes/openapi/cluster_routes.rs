@@ -76,9 +76,9 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         change(
             "post /v1/cluster/queues",
             "placeQueues",
-            "Set the region and the level of the queue databases",
+            "Set the region and the level of the queue databases, or their numbers",
         )
-        .takes("region.queues level.queues force.queues")
+        .takes("region.queues level.queues force.queues databases.queues")
         .fails(&[NotAvailable]),
         plan("post /v1/cluster/plan", "showPlan", "Show how the shards would be placed"),
         plan("post /v1/cluster/plan/commit", "commitPlan", "Move the shards").takes("if_epoch"),

@@ -214,6 +214,11 @@ fn of_cluster() -> Vec<FieldRow> {
             json!({"type": "string", "enum": ["quorum", "region_quorum"]}),
             "The majority that a write needs.",
         ),
+        (
+            "databases.queues",
+            matching("^(none|(1[0-5]|[0-9])(,(1[0-5]|[0-9]))*)$"),
+            "The numbers that mean queue databases at the Redis port: N means 16 + N. The region stays as it is.",
+        ),
         ("force.queues", flag(), "Gives up the writes that only a lost region has."),
         ("accept_loss", flag(), "Deletes the placements that only these nodes hold, with all their keys."),
         ("accept_strong_loss", flag(), "Accepts that writes of strong keys may be lost."),
