@@ -88,6 +88,10 @@ metrics! {
     queue_homes: Gauge = "meridian_queue_homes", "Queue databases whose home this node is";
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";
+    redis_long_commands: Counter = "meridian_redis_long_commands_total",
+        "Redis commands, MULTIs and scripts that have held up this node's other writes for over 1 s";
+    redis_limits_reached: Counter = "meridian_redis_limits_reached_total",
+        "Redis commands, MULTIs and scripts that were undone here at a limit of time, rows or bytes";
     waiting_clients: Gauge = "meridian_waiting_clients",
         "Clients of this node, over HTTP or Redis, that wait for an element of a list, sorted set or stream";
     rights_waits: Counter = "meridian_rights_waits_total",

@@ -300,14 +300,19 @@ fn heavy_an_array_at_its_limits_is_stored_anew_if_it_has_edits() {
     let lab = &mut with(1, &forwards);
     edit(lab, 0, &format!("update . {forwards} {backwards}"));
     assert!(lab.read(0, "d", None) == backwards && folds(lab) == 0);
+}
 
-    let lab = &mut with(1, "[0,1]");
-    let mut right = vec![0, 1];
-    for number in 2..4_000 {
-        edit(lab, 0, &format!("insert . {} {number}", number / 2));
+/// Each insert halves the gap that the last one has left. The long name leaves room for few steps.
+#[test]
+fn an_array_is_stored_anew_when_its_positions_no_longer_fit_a_path() {
+    let name = "n".repeat(3_900);
+    let (lab, mut right) = (&mut with(1, &json!({&name: [0, 1]}).to_string()), vec![0, 1]);
+    for number in 2..400 {
+        edit(lab, 0, &format!("insert {name} {} {number}", number / 2));
         right.insert(number / 2, number);
     }
-    assert!(serde_json::from_str::<Vec<usize>>(&lab.read(0, "d", None)).unwrap() == right && folds(lab) > 0);
+    assert_eq!(lab.read(0, "d", None), json!({name: right}).to_string());
+    assert!(folds(lab) > 0);
 }
 
 fn any_value(rng: &mut ChaCha8Rng, depth: u8) -> Value {

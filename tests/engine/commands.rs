@@ -34,6 +34,7 @@ pub(crate) fn attempt(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 
         Unit::Multi(lines.split(';').map(|line| command(line).expect("a command")).collect(), Vec::new());
     let mut run =
         Run::new(Job { units: [unit].into(), terms: Arc::new(Terms::unlimited(1 << 20)), shards: None });
+    run.rows_max = 100_000;
     let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[at]);
     let disk = Counted::new(&member.disk);
     let allocations = allocation_counter::measure(|| {

@@ -77,23 +77,28 @@ pub(crate) fn now(lab: &Lab) -> Now {
     Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }
 }
 
-/// Runs commands, which `;` separates, as a job for the database 16. No peer has its round yet.
-pub(crate) fn propose(lab: &mut Lab, at: usize, lines: &str) -> (Run, Option<RoundTicket>) {
+/// Returns a job for the database 16, whose commands `;` separates.
+pub(crate) fn job(lines: &str) -> Run {
     let unit = |line: &str| {
         Unit::Command(Command::new(16, line.split_whitespace().map(Vec::from).collect()).expect("a command"))
     };
-    let mut run = Run::new(Job {
+    Run::new(Job {
         units: lines.split(';').map(unit).collect(),
         terms: Terms::unlimited(1 << 20).into(),
         shards: None,
-    });
+    })
+}
+
+/// Runs a [`job`]. No peer has its round yet.
+pub(crate) fn propose(lab: &mut Lab, at: usize, lines: &str) -> (Run, Option<RoundTicket>) {
+    let mut run = job(lines);
     let (now, member) = (now(lab), &mut lab.members[at]);
     assert_ne!(member.node.begin_round(now, SHARD), RoundStart::Busy, "{lines:.80}");
     // A script that takes a while ends its step.
     for _ in lines.split(';') {
         member.node.transaction(now, &member.disk, |it| run.step(it, &Nobody)).expect("the disk works");
     }
-    let ticket = member.node.end_round(vec![KeptReply { id: 1, bytes: Vec::new() }]);
+    let ticket = member.node.end_round(now, vec![KeptReply { id: 1, bytes: Vec::new() }]);
     lab.step(at, Input::Round);
     (run, ticket)
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::say;
 use crate::queue_homes::{
-    homes, now, pass, pass_losing, propose, run, run_without, set_majority, verdict, with_home,
+    homes, job, now, pass, pass_losing, propose, run, run_without, set_majority, verdict, with_home,
 };
 use meridian_core::base::id::{OriginId, RequestId};
 use meridian_core::base::name::Bucket;
@@ -18,7 +18,7 @@ use meridian_core::node::{
 use meridian_core::replica::write::WriteRequest;
 use meridian_core::types::Refusal;
 use meridian_redis::reply::Reply;
-use meridian_tests::lab::{Lab, SHARD, bucket, increment, key, node_id};
+use meridian_tests::lab::{Lab, Nobody, SHARD, bucket, increment, key, node_id};
 
 /// Returns the answer of a node's replica.
 fn shown(lab: &mut Lab, at: usize, line: &str) -> String {
@@ -61,8 +61,9 @@ fn a_write_of_a_home_that_was_cut_off_never_undoes_an_answered_one() {
         run(lab, 0, before);
         let ticket = propose(lab, 0, unanswered).1;
         pass(lab, 4_000, &[0]);
-        assert_eq!((homes(lab), verdict(lab, 0, ticket)), (vec![1], Some(false)));
+        assert_eq!(homes(lab), [1]);
         run_without(lab, 1, answered, &[0]);
+        assert_ne!(verdict(lab, 0, ticket), Some(true));
         crate::wipes::restart(lab, 0);
         pass(lab, 10_000, &[]);
         assert_eq!([0, 1, 2].map(|at| shown(lab, at, read)), [expected; 3], "{unanswered}");
@@ -303,5 +304,50 @@ fn a_round_spends_no_rights_to_a_counter_of_another_bucket() {
     member.node.step(now, &member.disk, Input::Batch { id: RequestId(0), batch }).expect("the disk works");
     let refused =
         meridian_core::node::Reply::BatchRefused { position: 1, refusal: Refusal::StockBesideQueue };
-    assert_eq!((member.node.take_reply(), member.node.end_round(Vec::new())), (refused, None));
+    assert_eq!((member.node.take_reply(), member.node.end_round(now, Vec::new())), (refused, None));
+}
+
+/// Lets the first node make a round for 5 s, in which the others have clients.
+fn run_long_script(lab: &mut Lab, reminds: bool) -> Option<RoundTicket> {
+    let began = now(lab);
+    let member = &mut lab.members[0];
+    assert_eq!(member.node.begin_round(began, SHARD), RoundStart::Begun);
+    let run = &mut job("INCR runs");
+    member.node.transaction(began, &member.disk, |it| run.step(it, &Nobody)).expect("the disk works");
+    let reminder = member.node.round_draft().expect("the round is being made").reminder.clone();
+    for _ in 0..50 {
+        lab.now_ms += 100;
+        for (to, message) in reminder.messages().filter(|_| reminds) {
+            let at = (1..3).find(|at| node_id(*at) == to).expect("a holder");
+            lab.step(at, Input::Message { from: node_id(0), message });
+        }
+        (1..3).for_each(|at| drop(lab.step(at, Input::Tick)));
+        for (from, to) in [(1, 2), (2, 1)].repeat(4) {
+            lab.carry(from, to);
+        }
+    }
+    let ended = now(lab);
+    let ticket = lab.members[0].node.end_round(ended, Vec::new());
+    lab.step(0, Input::Round);
+    ticket
+}
+
+#[test]
+fn a_home_that_reminds_its_holders_commits_a_script_of_five_seconds() {
+    for reminds in [true, false] {
+        let lab = &mut with_home(3, None);
+        let ticket = run_long_script(lab, reminds);
+        pass(lab, 3_000, &[]);
+        assert_eq!(verdict(lab, 0, ticket), Some(reminds));
+        assert_eq!([0, 1, 2].map(|at| shown(lab, at, "EXISTS runs") == "1"), [reminds; 3]);
+    }
+}
+
+#[test]
+fn a_home_needs_new_promises_after_a_long_script() {
+    for bug in [None, Some(Bug::LongRoundKeepsLease)] {
+        let lab = &mut with_home(3, bug);
+        run_long_script(lab, false);
+        assert_eq!(homes(lab).len(), if bug.is_some() { 2 } else { 1 });
+    }
 }

@@ -24,7 +24,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 125] = [
+pub const FAULTS: [(&str, Fault); 126] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -123,6 +123,7 @@ pub const FAULTS: [(&str, Fault); 125] = [
     ("read-during-round", Fault::Engine(Bug::ReadDuringRound)),
     ("open-round-unread", Fault::Engine(Bug::OpenRoundUnread)),
     ("old-home-supported", Fault::Engine(Bug::OldHomeSupported)),
+    ("long-round-keeps-lease", Fault::Engine(Bug::LongRoundKeepsLease)),
     ("clocks-apart", Fault::ClocksApart),
     ("sale-checks-value", Fault::Engine(Bug::SaleChecksValue)),
     ("delete-without-rights", Fault::Engine(Bug::DeleteWithoutRights)),
@@ -231,6 +232,7 @@ impl Fault {
                     | Bug::ReadDuringRound
                     | Bug::OpenRoundUnread
                     | Bug::OldHomeSupported
+                    | Bug::LongRoundKeepsLease
             ) | Fault::ClocksApart
         )
     }

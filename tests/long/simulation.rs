@@ -152,6 +152,9 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
     let figures = run_all(8, &Options { hours: 0.02, nodes_max: 5, queues: true, ..Options::default() });
     assert!(figures.queue_answers > 500 && figures.queue_homes > 10, "too few events: {figures}");
     assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
+    let kinds = [figures.queue_answers_in_rounds, figures.queue_reads, 10 * figures.queue_long_rounds];
+    assert!(kinds.iter().all(|count| *count > 50), "too few rounds or reads: {figures}");
+    assert!(figures.queue_answers_excused * 50 < figures.queue_answers, "too many excuses: {figures}");
 }
 
 #[test]

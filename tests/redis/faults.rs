@@ -112,7 +112,8 @@ fn pauses_under_load_stop_no_script() {
 #[test]
 fn a_limit_undoes_a_multi_or_script_and_an_error_does_not() {
     let scratch = Scratch::new("redis-undo");
-    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
+    let cluster =
+        start(&scratch, &["--region=eu --redis-script-timeout-ms=400 --memory-bytes=512MiB", "--region=us"]);
     let [connection, far] = &mut connect_all(&cluster)[..] else { unreachable!() };
     let (members, mut subscriber) = (numbered("m#", 3_000), cluster.nodes[1].redis_client());
     expect(&mut subscriber, "SUBSCRIBE news");
@@ -131,6 +132,11 @@ fn a_limit_undoes_a_multi_or_script_and_an_error_does_not() {
     let too_many_rows = format!("MULTI; {}; {}", writes.join("; "), "SMEMBERS other; ".repeat(34));
     expect(connection, &too_many_rows);
     expect(connection, "EXEC -> -EXECABORT Transaction discarded because of: ERR too many rows…");
+    let node = &cluster.nodes[0];
+    assert_eq!(node.metric("meridian_redis_limits_reached_total").unwrap(), 3);
+    assert!(node.log().contains("undone at a limit") && node.log().contains("longer than 400 ms"));
+    let warnings = cluster.nodes[1].status().unwrap()["warnings"].to_string();
+    assert!(warnings.contains("n1 has undone a Redis command"), "{warnings}");
 
     expect(connection, "EVAL redis.call('INCR','count')redis.call('INCR','text') 0 -> -ERR value is not…");
     expect(connection, "MULTI; INCR count; INCR text; PUBLISH news kept; EXEC; WAIT 1 0 -> 1");

@@ -45,9 +45,9 @@ fn large_sets_and_hashes_are_written_read_renamed_and_deleted() {
 }
 
 #[test]
-fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items() {
+fn a_trim_may_not_both_remove_and_keep_more_than_100_000_items_at_a_small_node() {
     let scratch = Scratch::new("redis-trim");
-    let cluster = start(&scratch, &[""]);
+    let cluster = start(&scratch, &["--memory-bytes=512MiB"]);
     let connection = &mut cluster.nodes[0].redis_client();
     let push = format!("RPUSH l {}", numbered("#", COUNT));
     (0..20).for_each(|_| expect(connection, &push));

@@ -133,8 +133,7 @@ impl Recorder {
         }
         self.record(node, None, || {
             let answer = http.request("GET", "/v1/kv/queue:16/count?consistency=quorum", &[], b"")?;
-            Ok((answer.status == 200)
-                .then(|| Action::Count(answer.json().as_i64().expect("a count"))))
+            Ok((answer.status == 200).then(|| Action::Count(answer.json().as_i64().expect("a count"))))
         })?;
         let watched = self.record(node, None, || {
             let mut replies = connection.pipeline(&["WATCH count", "GET count"])?.into_iter().map(accepted);

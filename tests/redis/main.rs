@@ -15,6 +15,7 @@ mod import;
 mod input;
 mod large;
 mod linearizable;
+mod long_scripts;
 mod memory;
 mod merging;
 mod observed;

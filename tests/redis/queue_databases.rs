@@ -64,9 +64,9 @@ fn all_nodes_show_one_database_with_spread_data_and_over_http() {
 }
 
 #[test]
-fn a_unit_keeps_to_its_database_and_to_16_mib() {
+fn a_unit_keeps_to_its_database_and_to_its_share_of_the_memory() {
     let scratch = Scratch::new("queue-limits");
-    let cluster = start(&scratch, &[""]);
+    let cluster = start(&scratch, &["--memory-bytes=512MiB"]);
     let connection = &mut connect(&cluster)[0];
     let crosses = "-> -ERR a command, MULTI or script cannot use a queue database…";
     expect(
@@ -96,11 +96,10 @@ fn a_unit_keeps_to_its_database_and_to_16_mib() {
     assert_eq!(policy.field("code"), "bucket_invalid");
 }
 
-/// A home loses its role if a script takes seconds, as these do on a busy machine.
 #[test]
-fn timed_quiet_a_refused_command_fails_no_other_one_of_its_pipeline() {
-    let scratch = Scratch::alone("queue-pipeline");
-    let cluster = start(&scratch, &["--shards=1 --redis-script-timeout-ms=2000"; 2]);
+fn a_refused_command_fails_no_other_one_of_its_pipeline() {
+    let scratch = Scratch::new("queue-pipeline");
+    let cluster = start(&scratch, &["--shards=1"; 2]);
     cluster.wait_healthy().unwrap();
     let mut connections = connect(&cluster);
     let fields = Value::from_iter((0..900).map(|field| (field.to_string(), 0))).to_string();

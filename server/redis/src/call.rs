@@ -20,12 +20,14 @@ use meridian_core::store::rows::KeyRef;
 use meridian_core::types::elements::Removal;
 use meridian_core::types::list::ListChange;
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Maximum number of rows that a command, MULTI or script touches in a transaction.
-pub(crate) const ROWS_MAX: usize = 100_000;
+/// Maximum number of rows that a command, MULTI or script touches in a transaction. The slowest
+/// commands then hold up the other writes for several seconds.
+pub(crate) const ROWS_MAX: usize = 250_000;
 /// Maximum number of bytes that it reads and writes. A snapshot has this limit too.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// Maximum number of rows that a trim counts before its elements.
@@ -49,6 +51,9 @@ pub(crate) struct Name {
 pub(crate) struct Budget {
     pub(crate) rows: usize,
     pub(crate) bytes: usize,
+    /// The rows and the bytes at the beginning.
+    rows_max: usize,
+    bytes_max: usize,
     /// True after a command has failed at a limit.
     pub(crate) is_exceeded: bool,
     /// True if that limit was the one of bytes.
@@ -59,12 +64,31 @@ pub(crate) struct Budget {
 
 impl Budget {
     pub(crate) fn new(rows: usize, bytes: usize) -> Budget {
-        Budget { rows, bytes, is_exceeded: false, lacks_bytes: false, is_of_write: false }
+        Budget {
+            rows,
+            bytes,
+            rows_max: rows,
+            bytes_max: bytes,
+            is_exceeded: false,
+            lacks_bytes: false,
+            is_of_write: false,
+        }
     }
 
     /// True if rows that are only compared need not count, because a script's time bounds them.
     pub(crate) fn is_timed(&self) -> bool {
         self.is_of_write && lua::is_running()
+    }
+
+    /// Goes back to the full rows and bytes, and returns those that were left.
+    pub(crate) fn refill(&mut self) -> (usize, usize) {
+        (mem::replace(&mut self.rows, self.rows_max), mem::replace(&mut self.bytes, self.bytes_max))
+    }
+
+    /// Fails if a script's reply exceeds the memory of its run. The reads that have made it do not
+    /// count.
+    pub(crate) fn expect_reply(&mut self, bytes: usize) -> Result<(), Error> {
+        if bytes > self.bytes_max && self.bytes_max < BYTES_MAX { self.spend(0, bytes) } else { Ok(()) }
     }
 
     /// Fails at once if work that is counted piece by piece would exceed the limit of rows.
@@ -75,11 +99,13 @@ impl Budget {
     /// Counts the elements that a trim removes or keeps. They may be as many as the limit of rows,
     /// although the command has read its key before.
     pub(crate) fn spend_on_trim(&mut self, elements: u64) -> Result<(), Error> {
-        if elements > self.rows.saturating_add(TRIM_READS_MAX).min(ROWS_MAX) as u64 {
+        if elements > self.rows.saturating_add(TRIM_READS_MAX).min(self.rows_max) as u64 {
             self.is_exceeded = true;
-            return Err(Error::limit(
-                "ERR too many rows: a trim may remove 100000 elements, or keep as many: trim in steps",
-            ));
+            let max = self.rows_max;
+            let text = format!(
+                "ERR too many rows: a trim may remove {max} elements, or keep as many: trim in steps"
+            );
+            return Err(Error::Limit(text.into()));
         }
         self.spend((elements as usize).min(self.rows), 0)
     }
@@ -90,9 +116,11 @@ impl Budget {
         self.is_exceeded |= rows > self.rows || bytes > self.bytes;
         self.lacks_bytes |= bytes > self.bytes;
         self.rows = self.rows.checked_sub(rows).ok_or_else(|| {
-            Error::limit(
-                "ERR too many rows: a write, MULTI or script may touch 100000 keys, members and fields",
-            )
+            let max = self.rows_max;
+            let text = format!(
+                "ERR too many rows: a write, MULTI or script may touch {max} keys, members and fields"
+            );
+            Error::Limit(text.into())
         })?;
         self.bytes = self.bytes.checked_sub(bytes).ok_or_else(|| Error::limit(
             "ERR too much data: a command, MULTI or script may read and write 64 MiB: read in parts, as with SCAN or LRANGE",

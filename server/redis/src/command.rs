@@ -15,6 +15,7 @@ use crate::unsupported;
 use meridian_core::base::id::ShardId;
 use meridian_core::base::name::{DATABASES_ALL, Key, MEMBER_BYTES_MAX, ShardCount};
 use smallvec::SmallVec;
+use std::borrow::Cow;
 
 pub use crate::commands::arguments::database;
 
@@ -123,6 +124,23 @@ impl Command {
             .ok_or(Error::of("ERR Number of keys can't be greater than number of args"))
     }
 
+    /// Returns an EVAL without its script, which the EVAL at a `position` of its MULTI has too.
+    pub fn without_script(mut self, position: usize) -> Command {
+        assert_eq!(self.spec.name, "eval", "only an EVAL shares its script");
+        self.words.splice(..2, [table::EVAL_AGAIN.into(), position.to_string().into()]);
+        Command::of_node(self.database, self.words).expect("it has the words of an EVAL")
+    }
+
+    /// Undoes [`Command::without_script`], among the `commands` of its MULTI.
+    pub(crate) fn with_script(&self, commands: &[Command]) -> Result<Cow<'_, Command>, Error> {
+        if self.spec.name != table::EVAL_AGAIN {
+            return Ok(Cow::Borrowed(self));
+        }
+        let earlier = usize::try_from(integer(&self.words[1])?).ok().and_then(|at| commands.get(at));
+        let earlier = earlier.filter(|it| it.spec.name == "eval").ok_or(Error::SYNTAX)?;
+        Command::new(self.database, [&earlier.words[..2], &self.words[2..]].concat()).map(Cow::Owned)
+    }
+
     /// Checks rights and limits as far as the words show them. A MULTI with a command that fails
     /// this check does nothing.
     ///
@@ -164,6 +182,14 @@ impl Command {
             call.writer().set_removal(is_removal);
         }
         Ok(names)
+    }
+
+    /// Returns the name for a log: that of the command, and the hash of a script.
+    pub(crate) fn describe(&self) -> String {
+        match self.spec.action {
+            Action::Script => format!("script {}", Script::new(&self.words[1]).sha()),
+            _ => self.spec.name.to_uppercase(),
+        }
     }
 
     /// Runs the command.
@@ -212,7 +238,11 @@ impl Command {
         };
         let ran = lua::run(&script, keys, &self.words[3 + keys.len()..], &mut time, &mut run);
         call.script_time = time;
-        ran.map_err(|limit| stop.unwrap_or(Error::Limit(limit.into())))
+        // Only a command of the script can have stopped it for another reason than a limit.
+        call.budget.is_exceeded |= ran.is_err() && (stop.is_none() || time.taken >= time.max);
+        let reply = ran.map_err(|limit| stop.unwrap_or(Error::Limit(limit.into())))?;
+        call.budget.expect_reply(reply.footprint())?;
+        Ok(reply)
     }
 }
 
@@ -259,5 +289,12 @@ fn from_script(
             return Err(Error::CROSS_SLOT);
         }
     }
-    command.run(call)
+    if !matches!(spec.action, Action::Read(_)) || !call.budget.is_of_write {
+        return command.run(call);
+    }
+    // The time and the memory of the script bound what it only reads, so each read counts alone.
+    let (rows, bytes) = call.budget.refill();
+    let outcome = command.run(call);
+    (call.budget.rows, call.budget.bytes) = (rows, bytes);
+    outcome
 }

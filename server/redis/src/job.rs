@@ -11,6 +11,7 @@ use crate::codec;
 use crate::command::Command;
 use crate::commands::streams::groups;
 use crate::error::Error;
+use crate::heavy::HeavyUnit;
 use crate::lua::{self, ScriptTime};
 use crate::rehearsal::Rehearsal;
 use crate::reply::Reply;
@@ -26,10 +27,12 @@ use meridian_core::query::plain_key::{KeyMark, PlainKey};
 use meridian_core::types::Refusal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Number of rows after which a step ends, and beyond which a read counts as long.
 const STEP_ROWS_MAX: usize = 1_000;
+/// Number of rows beyond which a read waits for one of the few threads of listings.
+const LONG_READ_ROWS_MAX: usize = 100_000;
 /// Number of bytes of requests after which a step ends.
 const STEP_BYTES_MAX: usize = 1 << 20;
 /// Time of scripts after which a step ends.
@@ -41,6 +44,8 @@ const REPLY_BYTES_MAX: usize = 4 << 20;
 
 /// Value of [`Run::bytes_max`] with which every unit can run.
 pub const UNIT_BYTES_MAX: usize = BYTES_MAX;
+/// Highest value of [`Run::rows_max`].
+pub const UNIT_ROWS_MAX: usize = ROWS_MAX;
 
 /// Number of noted deltas beyond which only the last one of each shard is kept.
 const WRITTEN_MAX: usize = 1_024;
@@ -123,7 +128,7 @@ impl Unit {
             }
         }
         let writes = self.writes();
-        let run = |command: &Command| match command.run(call) {
+        let run = |command: &Command| match command.with_script(commands)?.run(call) {
             Err(error) if error.passing_refusal().is_some() => Err(error),
             Err(error) if error.undoes() && writes => Err(discarded(error)),
             outcome => Ok(outcome.unwrap_or_else(Reply::from)),
@@ -143,7 +148,7 @@ fn discarded(cause: Error) -> Error {
 pub enum Next {
     /// A step on a snapshot.
     Read,
-    /// A step on a snapshot that may read as many rows as a transaction.
+    /// A step on a snapshot that may read many rows.
     LongRead,
     /// A step on a snapshot that may read all rows.
     LongestRead,
@@ -168,6 +173,10 @@ pub struct Run {
     pub written: Vec<(ShardId, Dot)>,
     /// Maximum time of the scripts of one unit.
     pub script_time_max: Duration,
+    /// Maximum number of rows of a unit that writes.
+    pub rows_max: usize,
+    /// The units of the last step of which an operator should know.
+    pub heavy: Vec<HeavyUnit>,
     /// The numbers that stand for queue databases in scripts, COPY and MOVE.
     pub aliases: QueueAliases,
     /// One bit for each database that a script has flushed.
@@ -206,6 +215,8 @@ impl Run {
             job,
             written,
             script_time_max: lua::TIME_USUAL,
+            rows_max: ROWS_MAX,
+            heavy: Vec::new(),
             aliases: QueueAliases::default(),
             flushed_by_scripts: 0,
             bytes_max: UNIT_BYTES_MAX,
@@ -244,6 +255,7 @@ impl Run {
         let mut rows = 0;
         let mut bytes = 0;
         let mut script_time = Duration::ZERO;
+        let began = Instant::now();
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
             let free = self.free_bytes();
             let Run { job: Job { units, terms, shards }, written, shed, script_time_max, .. } = self;
@@ -251,15 +263,17 @@ impl Run {
             // A read that exceeds its rows runs again with more.
             let chosen = length.take();
             let (rows_max, longer) = match chosen {
-                _ if unit.writes() => (ROWS_MAX, None),
+                _ if unit.writes() => (self.rows_max, None),
                 Some(Next::LongestRead) => (usize::MAX, None),
-                Some(Next::LongRead) => (ROWS_MAX, Some(Next::LongestRead)),
+                Some(Next::LongRead) => (LONG_READ_ROWS_MAX, Some(Next::LongestRead)),
                 _ => (STEP_ROWS_MAX, Some(Next::LongRead)),
             };
             let size = unit.size();
             let bytes_max = unit_bytes_max(free, size);
-            let budget = Budget { is_of_write: unit.writes(), ..Budget::new(rows_max, bytes_max) };
-            let time = ScriptTime::new(*script_time_max);
+            let mut budget = Budget::new(rows_max, bytes_max);
+            budget.is_of_write = unit.writes();
+            let reader_time_max = if terms.writes == 0 { lua::READER_TIME_MAX } else { Duration::MAX };
+            let time = ScriptTime::new(reader_time_max.min(*script_time_max));
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, time, written);
             (call.shed, call.aliases) = (*shed, self.aliases);
             let outcome = run_unit(unit, &mut call);
@@ -280,6 +294,9 @@ impl Run {
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
             bytes += size;
             script_time += call.script_time.taken;
+            if unit.writes() && (rows >= STEP_ROWS_MAX || !script_time.is_zero() || outcome.is_err()) {
+                self.heavy.extend(HeavyUnit::of(unit, &call.budget, outcome.as_ref().err(), began.elapsed()));
+            }
             match outcome {
                 _ if longer.is_some() && call.budget.is_exceeded => self.decided = longer,
                 Err(error) if error.passing_refusal().is_some() && !call.has_written => {
@@ -337,7 +354,7 @@ impl Run {
             {
                 return false;
             }
-            let rows_max = if unit.writes() && !is_brief { ROWS_MAX } else { STEP_ROWS_MAX };
+            let rows_max = if unit.writes() && !is_brief { self.rows_max } else { STEP_ROWS_MAX };
             let budget = Budget::new(rows_max, unit_bytes_max(self.free_bytes(), unit.size()));
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, script_time, written);
             let outcome = lua::rehearse(|| step_unit(unit, &mut call));

@@ -21,6 +21,7 @@ pub mod unsupported;
 mod room;
 pub mod command;
 pub mod blocking;
+pub mod heavy;
 pub mod job;
 pub mod division;
 #[cfg(test)]

@@ -11,6 +11,10 @@ const UNKNOWN_BYTES: usize = 1 << 30;
 /// The cache takes this part of the memory. The rest is for the page cache, which holds the same
 /// rows compressed, and for other nodes on the machine.
 const CACHE_PART: usize = 16;
+/// The memory of a node for each row that a command may touch, in bytes. A write takes a quarter.
+const ROW_BYTES: usize = 8 << 10;
+/// Minimum number of those rows: the limit of earlier releases.
+const UNIT_ROWS_MIN: usize = 100_000;
 /// Minimum bytes of the default cache.
 pub(super) const CACHE_BYTES_MIN: usize = 64 << 20;
 
@@ -32,6 +36,11 @@ pub struct MemoryShares {
     pub messages: usize,
     /// Events that wait for watchers. At the limit the slowest watcher is closed.
     pub events: usize,
+    /// The writes of one command, MULTI or script to a queue database. A node has about eight
+    /// copies of them for a moment. At the limit they are undone.
+    pub queue_unit: usize,
+    /// The number of rows that one touches in any database. At the limit it is undone too.
+    pub unit_rows: usize,
 }
 
 impl MemoryShares {
@@ -46,6 +55,8 @@ impl MemoryShares {
             turns: part(32).min(128 << 20),
             messages: part(16).min(256 << 20),
             events: events.unwrap_or(part(32).min(64 << 20)),
+            queue_unit: part(32).min(64 << 20),
+            unit_rows: part(ROW_BYTES).clamp(UNIT_ROWS_MIN, meridian_redis::job::UNIT_ROWS_MAX),
         }
     }
 }

@@ -116,9 +116,9 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Where Redis commands run: at this node (node), at one node per region (region), or at one node for all (cluster)",
         "node, region or cluster",
     ),
-    OptionSpec::new("redis-script-timeout-ms", "MS", Kind::Number, Some("400")).describe(
+    OptionSpec::new("redis-script-timeout-ms", "MS", Kind::Number, Some("5000")).describe(
         "Maximum processor time of a Redis script, for which the node's other writes wait; give every data node the same",
-        "a number of milliseconds from 1 to 2000",
+        "a number of milliseconds from 1 to 60000",
     ),
     OptionSpec::new("redis-require-tls", "BOOL", Kind::Switch, Some("false"))
         .describe("Refuse Redis clients without TLS; needs --https", "true or false"),

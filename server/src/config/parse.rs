@@ -87,7 +87,7 @@ pub(super) fn milliseconds(text: &str) -> Option<Duration> {
 
 /// Parses the time of a script. The node writes nothing else for that long.
 pub(super) fn script_time(text: &str) -> Option<Duration> {
-    milliseconds(text).filter(|time| time.as_millis() <= 2_000)
+    milliseconds(text).filter(|time| time.as_millis() <= 60_000)
 }
 
 pub(super) fn shards(text: &str) -> Option<ShardCount> {

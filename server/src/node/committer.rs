@@ -290,7 +290,7 @@ impl Committer {
             }
             Output::Map(map) => {
                 tracing::info!(epoch = map.epoch, members = map.members.len(), "the cluster map has changed");
-                self.membership.set_map(map);
+                self.membership.set_map(*map);
             }
             Output::Home { shard, state } => {
                 self.queue_homes.set(shard, state);

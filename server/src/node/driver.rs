@@ -162,7 +162,7 @@ pub fn start(
         last_request: None,
         bulk: BulkQueue::default(),
         strong_calls: HashMap::new(),
-        queue_calls: QueueCalls::new(config.shards),
+        queue_calls: QueueCalls::new(config.shards, handle.long_steps.clone()),
         ready: Replies::default(),
         cluster_lead,
     };

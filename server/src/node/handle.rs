@@ -8,6 +8,7 @@
 use crate::node::arrivals::ElementWaits;
 use crate::node::channels::Channels;
 use crate::node::clock::ClusterLead;
+use crate::node::long_steps::LongSteps;
 use crate::node::membership::{CommandAnswer, Membership};
 use crate::node::popped::PoppedReplies;
 use crate::node::published::Published;
@@ -117,6 +118,7 @@ pub struct NodeHandle {
     /// The part of `data_bytes` that each placement takes.
     pub(crate) placement_bytes: Arc<ArcSwap<BTreeMap<PlacementName, u64>>>,
     pub(crate) stalls: Arc<Stalls>,
+    pub(crate) long_steps: Arc<LongSteps>,
     /// Maximum speed at which this node fetches shards that move to it.
     pub(crate) move_bytes_per_s: Arc<AtomicU64>,
     pub(super) reply_queue: usize,
@@ -151,6 +153,7 @@ impl NodeHandle {
                 data_bytes: Arc::default(),
                 placement_bytes: Arc::default(),
                 stalls: Arc::default(),
+                long_steps: Arc::default(),
                 move_bytes_per_s: Arc::new(move_bytes_per_s.into()),
                 reply_queue: 0,
             },

@@ -11,6 +11,7 @@ pub mod outbox;
 pub mod published;
 pub mod readiness;
 pub mod replies;
+mod long_steps;
 pub mod membership;
 pub mod channels;
 pub mod arrivals;

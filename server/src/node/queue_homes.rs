@@ -54,7 +54,8 @@ impl HomeStates {
         let (before, tenure) = (known.send_replace(state).tenure, state.tenure);
         if before.until_ms > 0 && (tenure.until_ms == 0 || tenure.id != before.id) {
             if before.is_open && before.until_ms <= clock::mono_ms() {
-                tracing::warn!("no longer the home of {}: a majority has not answered in time", names());
+                let cause = "a majority has not answered in time, or a command took seconds";
+                tracing::warn!("no longer the home of {}: {cause}", names());
             } else {
                 tracing::info!("no longer the home of {}", names());
             }

@@ -5,6 +5,7 @@
 use crate::node::channels::Channels;
 use crate::node::clock;
 use crate::node::handle::QueueItem;
+use crate::node::long_steps::LongSteps;
 use crate::node::replies::Replies;
 use meridian_core::base::id::{RequestId, ShardId};
 use meridian_core::base::name::{Bucket, ShardCount};
@@ -14,6 +15,7 @@ use meridian_core::store::storage::{Disk, StorageError};
 use meridian_core::types::Refusal;
 use meridian_redis::job::{Next, Run, Unit};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time after which a round takes no further call.
@@ -26,6 +28,7 @@ const KEPT_BYTES_MAX: usize = 8 << 20;
 pub(super) struct QueueCalls {
     count: ShardCount,
     shards: BTreeMap<ShardId, ShardCalls>,
+    long_steps: Arc<LongSteps>,
 }
 
 #[derive(Default)]
@@ -38,8 +41,8 @@ struct ShardCalls {
 }
 
 impl QueueCalls {
-    pub(super) fn new(count: ShardCount) -> QueueCalls {
-        QueueCalls { count, shards: BTreeMap::new() }
+    pub(super) fn new(count: ShardCount, long_steps: Arc<LongSteps>) -> QueueCalls {
+        QueueCalls { count, shards: BTreeMap::new(), long_steps }
     }
 
     /// Keeps an item for a round, or returns it if it needs none.
@@ -62,9 +65,9 @@ impl QueueCalls {
         let waiting = &mut self.shards.entry(shard).or_default().waiting;
         // A read before the first write of a round need not wait for its verdict.
         if is_read {
-            waiting.push_front(item)
+            waiting.push_front(item);
         } else {
-            waiting.push_back(item)
+            waiting.push_back(item);
         }
         None
     }
@@ -101,8 +104,10 @@ impl QueueCalls {
                 RoundStart::Busy => {}
                 RoundStart::NoHome => calls.waiting.drain(..).for_each(|item| refuse(item, ready)),
                 RoundStart::Begun => {
-                    let early = calls.run_round(node, now, disk, channels)?;
-                    release(early, node, now, channels, ready);
+                    self.long_steps.set_round(node.round_draft().map(|it| it.reminder.clone()), now.mono_ms);
+                    let early = calls.run_round(node, now, disk, channels);
+                    self.long_steps.set_round(None, now.mono_ms);
+                    release(early?, node, clock::now(), channels, ready);
                 }
             }
         }
@@ -124,8 +129,10 @@ impl ShardCalls {
         assert!(self.open.is_none(), "a round begins before the last one has a verdict");
         let began = Instant::now();
         let (mut early, mut held) = (Replies::default(), Replies::default());
-        while began.elapsed() < ROUND_TIME_MAX
-            && !node.round_draft().is_some_and(QueueDraft::is_full)
+        let has_room = |node: &Node| {
+            began.elapsed() < ROUND_TIME_MAX && !node.round_draft().is_some_and(QueueDraft::is_full)
+        };
+        while has_room(node)
             && let Some(item) = self.waiting.pop_front()
         {
             let (id, depends) =
@@ -135,6 +142,10 @@ impl ShardCalls {
                 QueueItem::Job(_, reply) if reply.is_abandoned() => continue,
                 QueueItem::Job(mut run, reply) => {
                     node.transaction(now, disk, |it| run.step(it, channels))?;
+                    // The rest of a pipeline would otherwise wait a round trip for each step.
+                    while run.next() == Next::Write && !run.lacks_memory && has_room(node) {
+                        node.transaction(now, disk, |it| run.step(it, channels))?;
+                    }
                     if depends(node) { &mut held } else { &mut early }.jobs.push((reply, run));
                     continue;
                 }
@@ -149,7 +160,7 @@ impl ShardCalls {
                 if depends(node) { &mut held } else { &mut early }.merging.push((reply, node.take_reply()));
             }
         }
-        match node.end_round(kept_replies(held.jobs.iter().map(|(_, run)| &**run))) {
+        match node.end_round(clock::now(), kept_replies(held.jobs.iter().map(|(_, run)| &**run))) {
             Some(ticket) => self.open = Some((ticket, held)),
             None => {
                 early.append(held);
@@ -188,7 +199,7 @@ fn refuse(item: QueueItem, ready: &mut Replies) {
     match item {
         QueueItem::Request(pending) => ready.merging.push((pending.reply, Reply::Refused(refusal))),
         QueueItem::Batch(_, reply) => {
-            ready.merging.push((reply, Reply::BatchRefused { position: 0, refusal }))
+            ready.merging.push((reply, Reply::BatchRefused { position: 0, refusal }));
         }
         QueueItem::Job(mut run, reply) => {
             run.refuse(refusal);

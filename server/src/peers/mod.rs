@@ -425,6 +425,7 @@ impl PeersState {
         loop {
             ticks.tick().await;
             self.node.wake();
+            self.node.long_steps.remind(&self.outbox, &self.node.stalls);
             self.publish_claim();
         }
     }

@@ -63,7 +63,9 @@ pub(super) fn dispatch(
             }
             if pipeline.is_in_multi() {
                 command.check(&session.terms, session.service.shard_count())?;
-                pipeline.queue(command)?;
+                let may_share = matches!(command.spec().action, Action::Script)
+                    && session.service.node.membership().version().has_format(11);
+                pipeline.queue(command, may_share)?;
             } else if is_own
                 || command.may_block()
                 || matches!(name, "ping" | "echo") && pipeline.units.is_empty()

@@ -20,6 +20,8 @@ const JOB_COMMANDS_MAX: usize = 1_024;
 const JOB_BYTES_MAX: usize = 1 << 20;
 /// Bytes that a watched key counts for the limit of a MULTI, besides its name and mark.
 const WATCHED_BYTES: usize = 256;
+/// Maximum number of scripts that the EVALs of a MULTI share. Each EVAL is compared with them.
+const SHARED_SCRIPTS_MAX: usize = 16;
 
 /// The source of a reply.
 enum Pending {
@@ -42,9 +44,22 @@ struct Queued {
     /// The database after the commands so far.
     database: u8,
     scripts: QueuedScripts,
+    /// The positions in `commands` of the first EVALs, whose scripts later ones may share.
+    evals: Vec<usize>,
     size: usize,
     /// True if a command was refused. EXEC then runs none.
     has_failed: bool,
+}
+
+impl Queued {
+    /// Returns the next EVAL without its script, if an earlier one has that. A flow of BullMQ calls
+    /// one script of 26 KB for each child, and would soon reach the limit of a MULTI.
+    fn share_script(&self, eval: Command) -> Command {
+        match self.evals.iter().find(|at| self.commands[**at].words()[1] == eval.words()[1]) {
+            Some(position) => eval.without_script(*position),
+            None => eval,
+        }
+    }
 }
 
 /// The keys since WATCH.
@@ -185,8 +200,12 @@ impl Pipeline {
         self.reply(Reply::OK);
     }
 
-    /// Adds a command to the MULTI.
-    pub(super) fn queue(&mut self, command: Command) -> Result<(), Error> {
+    /// Adds a command to the MULTI. It `may_share` a script if all nodes understand that.
+    pub(super) fn queue(&mut self, command: Command, may_share: bool) -> Result<(), Error> {
+        let command = match &self.multi {
+            Some(multi) if may_share && command.spec().name == "eval" => multi.share_script(command),
+            _ => command,
+        };
         let size = codec::size(command.words());
         if self.held() + size > REQUEST_BYTES_MAX {
             return Err(Error::of("ERR MULTI too large: the limit is 16 MiB"));
@@ -202,6 +221,9 @@ impl Pipeline {
             if let Action::Connection = command.spec().action {
                 multi.own.push((multi.own.len() + multi.commands.len(), command));
             } else {
+                if command.spec().name == "eval" && multi.evals.len() < SHARED_SCRIPTS_MAX {
+                    multi.evals.push(multi.commands.len());
+                }
                 multi.commands.push(command);
             }
         }

@@ -43,6 +43,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: &DiskNumber, j
         seed: bundle.cluster.digest_seed(),
         log_keep_bytes: config.log_keep_bytes.min(config.log_bytes_max),
         log_bytes_max: config.log_bytes_max,
+        queue_unit_bytes_max: config.memory.queue_unit,
         erase_step_ms: config.erase_step.map(|step| step.as_millis() as u64),
         repair_bytes_per_s: config.repair_bytes_per_second.unwrap_or(u64::MAX),
         move_bytes_per_s: config.move_bytes_per_second.unwrap_or(u64::MAX),

@@ -118,7 +118,9 @@ impl From<Refusal> for ServiceError {
             | Refusal::WrongValue(_)
             | Refusal::BoundedTakesNo(_) => Code::WrongType,
             Refusal::ValueTooLarge | Refusal::ArrayTooLong => Code::ValueTooLarge,
-            Refusal::BatchTooLarge | Refusal::UnitTooLarge | Refusal::DocumentWork => Code::RequestTooLarge,
+            Refusal::BatchTooLarge | Refusal::UnitTooLarge(_) | Refusal::DocumentWork => {
+                Code::RequestTooLarge
+            }
             Refusal::TooManyOperations | Refusal::TooManyCounters | Refusal::TooManyFields => {
                 Code::TooManyOperations
             }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time for which a call looks for the home. It is longer than a fail-over.
-pub(super) const SEARCH_TIME: Duration = Duration::from_secs(5);
+const SEARCH_TIME: Duration = Duration::from_secs(5);
 /// Time between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum time for which a node waits for a home to be chosen, before it refuses an attempt.
@@ -53,6 +53,26 @@ impl OwnTenure {
             .then_some(())
             .ok_or_else(|| ServiceError::new(Code::DiskFull, detail))
     }
+}
+
+/// True if a call has looked for the home of a shard for long enough. `last` is its last refusal.
+/// Holders that are reached and choose none are probably busy with a long script, for which clients
+/// wait as they do with Redis.
+pub(super) fn ends_search(service: &Service, shard: ShardId, began: Instant, last: &ServiceError) -> bool {
+    let elapsed = began.elapsed();
+    if elapsed < SEARCH_TIME {
+        return false;
+    }
+    let (Some(map), Code::NotReady) = (service.node.membership().map(), last.problem.code) else {
+        return true;
+    };
+    let counts = |node: &NodeId| map.queues.majority.region().is_none_or(|it| map.is_in_region(*node, it));
+    let is_holder = |node: &NodeId| map.holders(shard).is_none_or(|holders| holders.nodes.contains(node));
+    let holders: Vec<NodeId> =
+        map.data_nodes().map(|(node, _)| *node).filter(is_holder).filter(counts).collect();
+    let routes = service.homes.routes.load();
+    let reached = routes.of(Some(shard)).iter().filter(|holder| holders.contains(&holder.id)).count();
+    2 * reached <= holders.len() || elapsed >= service.limits.job_time_max()
 }
 
 impl Service {
@@ -154,7 +174,7 @@ impl Service {
         frame: impl Fn() -> Vec<u8>,
         here: impl Fn(OwnTenure) -> F,
     ) -> Served<T> {
-        let deadline = Instant::now() + SEARCH_TIME;
+        let began = Instant::now();
         loop {
             let served = match self.queue_home(shard).await {
                 Ok(QueueHome::Here(tenure)) => here(tenure).await.unwrap_or_else(Served::from),
@@ -162,10 +182,11 @@ impl Service {
                 Err(error) => error.into(),
             };
             let passes = |error: &ServiceError| {
-                error.problem.code == Code::NotReady && error.problem.outcome == Outcome::NotApplied
+                error.problem.code == Code::NotReady
+                    && error.problem.outcome == Outcome::NotApplied
+                    && !ends_search(self, shard, began, error)
             };
-            if !served.result.as_ref().is_err_and(passes) || Instant::now() >= deadline || !self.serves(shard)
-            {
+            if !served.result.as_ref().is_err_and(passes) || !self.serves(shard) {
                 return served;
             }
             sleep(RETRY_INTERVAL).await;

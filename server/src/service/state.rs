@@ -304,6 +304,12 @@ pub struct ServiceLimits {
 }
 
 impl ServiceLimits {
+    /// Returns the maximum time for which a Redis job waits for the driver or for a busy home. A
+    /// script of a queue database runs once and is applied twice. Other nodes wait a little longer.
+    pub(crate) fn job_time_max(&self) -> Duration {
+        (Duration::from_secs(30) + 3 * self.script_time_max).min(Duration::from_secs(90))
+    }
+
     /// Returns the maximum number of watches and Redis connections together.
     pub(crate) fn lasting_max(&self) -> usize {
         self.connections_max - self.connections_max / 10

@@ -592,7 +592,7 @@ fn map_with_leaders() -> ClusterMap {
     let shards = vec![Holders { nodes: [NodeId(1)].into(), half: 1, since: 3, next: None }; 32];
     map.placements.insert(placement_name(), Placement { copies: copies(), earlier: copies(), shards });
     map.queues = QueueRules {
-        aliases: QueueAliases(3),
+        aliases: QueueAliases::default(),
         wanted: Some(QueueRegion { name: "us".into(), counts_alone: true }),
         majority: QueueMajority::Leaving("eu".into()),
         since: 7,
@@ -671,7 +671,8 @@ pub fn coordinator_messages() -> Vec<CoordinatorMessage> {
         ClusterCommand::RemoveAll { nodes: [NodeId(1), NodeId(9)].into(), accepts_loss: true, if_epoch },
     ];
     let deleted = [b"aa", b"zz"].map(|name| PlacementName::new(name).expect("a name")).into();
-    let with_deleted = ClusterMap { deleted, ..map_with_leaders() };
+    let mut with_deleted = ClusterMap { deleted, ..map_with_leaders() };
+    with_deleted.queues.aliases = QueueAliases(3);
     let maps = [map, map_with_placement(), map_with_store(), map_with_leaders(), with_deleted];
     let mut messages: Vec<_> =
         maps.map(|map| CoordinatorMessage::Map { voter_id: voter_id(), map: map.into() }).into();

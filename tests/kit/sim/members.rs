@@ -83,6 +83,7 @@ impl Simulation {
         let Decisions { leaders, maps } = &mut self.decisions;
         match output {
             Output::Map(map) => {
+                let map = &**map;
                 let is_new = !maps.contains_key(&(map.lineage, map.epoch));
                 let known = maps.entry((map.lineage, map.epoch)).or_insert_with(|| map.clone());
                 if known != map {

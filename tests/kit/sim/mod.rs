@@ -384,6 +384,7 @@ impl Simulation {
                 self.schedule(TICK_US, Event::Tick { machine, run });
                 self.enqueue(machine, Input::Tick);
                 self.enqueue(machine, Input::Room(self.machines[machine].room()));
+                self.remind_holders(machine);
                 self.rebuild(machine);
                 self.create_placement(machine);
                 self.step_bootstrap(machine)?;

@@ -149,7 +149,7 @@ fn code(refusal: &Refusal) -> &'static str {
         Refusal::WrongType { .. } | Refusal::TypeMisfit { .. } => "wrong_type",
         Refusal::CounterOverflow | Refusal::ScoreUndefined => "not_an_integer",
         Refusal::ValueTooLarge => "value_too_large",
-        Refusal::BatchTooLarge | Refusal::UnitTooLarge => "request_too_large",
+        Refusal::BatchTooLarge | Refusal::UnitTooLarge(_) => "request_too_large",
         Refusal::TooManyOperations | Refusal::TooManyCounters => "too_many_operations",
         Refusal::ItemMissing => "item_not_found",
         Refusal::NoItemId | Refusal::EntryIdTooLow => "id_unavailable",

@@ -59,6 +59,7 @@ impl Simulation {
         let inputs = self.machines[at].next_inputs();
         let has_tick = inputs.iter().any(|input| matches!(input, Input::Tick));
         self.follow_listener(at);
+        self.end_long_round(at)?;
         for input in inputs {
             let asked = match &input {
                 Input::Request { id, request } => {
@@ -116,6 +117,7 @@ impl Simulation {
         }
         self.release(at, turn.outputs.into_iter().filter(Output::is_early).collect())?;
         self.sync_if_idle(at);
+        self.begin_long_round(at);
         let machine = &self.machines[at];
         // Purging is short, and the other background work is long.
         let odds = if machine.is_purging() { 2 } else { 20 };
@@ -289,7 +291,7 @@ impl Simulation {
         }
     }
 
-    fn send(&mut self, from: usize, to: usize, message: &Message) {
+    pub(super) fn send(&mut self, from: usize, to: usize, message: &Message) {
         let bytes = message.to_bytes();
         let Simulation { network, plan, rng, now_us, .. } = self;
         let mut arrivals =

@@ -52,7 +52,7 @@ fn extreme_numbers_get_an_answer_or_an_error() {
 #[test]
 fn small_requests_cannot_ask_for_gigabytes() {
     let scratch = Scratch::new("reported-sizes");
-    let cluster = start(&scratch, &["--shards=4"]);
+    let cluster = start(&scratch, &["--shards=4 --memory-bytes=512MiB"]);
     let connection = &mut cluster.nodes[0].redis_client();
     // redis/redis#2210: MessagePack names an enormous length.
     let nested = vec![0x91; 200_000];

@@ -203,6 +203,8 @@ pub enum Bug {
     OpenRoundUnread,
     /// Queue databases: a holder that has switched still supports a home without rounds.
     OldHomeSupported,
+    /// Queue databases: after a long script, the home goes on without new promises.
+    LongRoundKeepsLease,
     /// Bounded counters: a decrement needs only a value that is high enough.
     SaleChecksValue,
     /// Bounded counters: a deletion does not fetch the rights of other nodes.

@@ -32,6 +32,9 @@ pub struct Config {
     /// in bytes. An answer always has at least one of them, however large. On a long link the
     /// answers of repairs grow, up to their share of `window_bytes_max`.
     pub pull_bytes_max: usize,
+    /// Maximum bytes that a command, MULTI or script writes to a queue database after the switch to
+    /// format 11. One that writes more is undone.
+    pub queue_unit_bytes_max: usize,
     /// Number of unanswered pulls to one peer, at least one, beyond which pulls wait for room in
     /// the peer's window.
     pub pulls_open_max: usize,
@@ -133,6 +136,7 @@ impl Default for Config {
             clock_skew_ms_max: 2_000,
             parked_bytes_max: PARKED_BYTES_MAX,
             pull_bytes_max: 256 << 10,
+            queue_unit_bytes_max: 64 << 20,
             pulls_open_max: 8,
             window_bytes_max: 16 << 20,
             pull_retry_ms: 500,

@@ -68,7 +68,7 @@ pub use cluster::version::Versions;
 pub use config::Config;
 use queues::QueueHomes;
 pub use queues::tenure::{HomeState, Tenure};
-pub use queues::writes::{QueueDraft, RoundStart, RoundTicket};
+pub use queues::writes::{HomeReminder, LONG_ROUND_MS, QueueDraft, RoundStart, RoundTicket};
 use recovery::repairs::Repairs;
 use recovery::sources::Sources;
 use replication::catch_up::CatchUp;
@@ -329,7 +329,7 @@ impl Node {
             }
             Message::Promise(message) => {
                 self.elect(message.shard, |election, facts, outputs| {
-                    election.hear(facts, from, message, outputs)
+                    election.hear(facts, from, message, outputs);
                 });
             }
             Message::Vote(message) => self.hear_vote(step, from, *message)?,

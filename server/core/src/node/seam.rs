@@ -11,6 +11,7 @@ use crate::message::publication::Publication;
 use crate::message::queue_round::KeptReply;
 use crate::store::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -222,7 +223,7 @@ pub enum Output {
         answer: Result<u64, ClusterError>,
     },
     /// The newest cluster map, at the start and after each change.
-    Map(ClusterMap),
+    Map(Box<ClusterMap>),
     /// The age of this node's data, at the start and after each report of a peer. All data that it
     /// speaks of was published with this turn or an earlier one.
     Freshness(Freshness),

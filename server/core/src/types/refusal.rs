@@ -92,9 +92,9 @@ pub enum Refusal {
     /// The write is to a queue database, and this node is not its home.
     #[error("the queue database has no home at the moment: it needs a majority of its holders")]
     NoHome,
-    /// A command, MULTI or script writes too much to a queue database.
-    #[error("too much data: a command, MULTI or script may write 16 MiB to a queue database")]
-    UnitTooLarge,
+    /// A command, MULTI or script writes more than so many MiB to a queue database.
+    #[error("too much data: a command, MULTI or script may write {0} MiB to a queue database")]
+    UnitTooLarge(usize),
     /// An atomic batch writes to a queue database, and to a bounded counter of another bucket.
     #[error("an atomic batch cannot write both a queue database and a bounded counter of another bucket")]
     StockBesideQueue,

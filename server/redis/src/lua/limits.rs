@@ -11,12 +11,14 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// Maximum time of a script, or of all scripts of a MULTI, unless the node is configured otherwise.
 /// The node writes nothing else meanwhile.
-pub const TIME_USUAL: Duration = Duration::from_millis(400);
+pub const TIME_USUAL: Duration = Duration::from_secs(5);
+/// Maximum time for a client that may not write. It must not hold up those that do.
+pub(crate) const READER_TIME_MAX: Duration = Duration::from_millis(400);
 /// Maximum memory of the Lua state.
 pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a reply, a command or a JSON text. They need a limit of their own, because a
 /// small table can refer to one value many times.
-pub(super) const OUTPUT_BYTES_MAX: usize = 16 << 20;
+pub(super) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// Maximum nesting of a reply or a JSON value. It bounds the recursion on the caller's stack.
 pub(super) const DEPTH_MAX: usize = 128;
 

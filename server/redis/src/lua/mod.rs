@@ -11,6 +11,7 @@ mod machine;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use limits::READER_TIME_MAX;
 pub use limits::{ScriptTime, TIME_USUAL, charge, is_running, reached_limit};
 pub use machine::{rehearse, run};
 pub use script::{Script, ScriptCache};

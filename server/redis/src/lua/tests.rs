@@ -133,7 +133,7 @@ fn memory_and_nesting_are_limited() {
         ("local t = {('x'):rep(1e6)} for i = 2, 9 do t[i] = t end cmsgpack.pack(t)", "the result is longer"),
         (&format!("{shared} return t"), "the reply is larger"),
         (&format!("{shared} cjson.encode(t)"), "the text is longer"),
-        ("local s = ('a'):rep(6e6) redis.call(s, s, s)", "the command is larger"),
+        ("local s = ('a'):rep(14e6) redis.call(s, s, s, s, s)", "the command is larger"),
         ("('a'):rep(1e6):find(('a'):rep(1e5) .. 'b', 1, true)", "too long to search"),
         (&" ".repeat(TEXT_BYTES_MAX + 1), "the script is longer"),
         (&format!("return {}a{}", "(".repeat(60), (".a".repeat(500) + ")").repeat(60)), "nonexistent"),

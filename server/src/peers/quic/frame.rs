@@ -6,6 +6,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// Maximum bytes of a frame, which may hold a turn's deltas of one shard. A longer one ends the
 /// connection.
 pub(in crate::peers) const FRAME_BYTES_MAX: usize = 32 << 20;
+/// The same limit for messages after the switch to format 11. It has room for a full round with the
+/// largest unit and its replies.
+pub(in crate::peers) const MESSAGE_BYTES_MAX: usize = 96 << 20;
 /// Bytes of memory that are allocated at a time while a frame begins to arrive. So a false length
 /// allocates little.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -81,9 +84,9 @@ pub(in crate::peers) async fn write(stream: &mut SendStream, bytes: &[u8]) -> Re
 /// Appends a frame to a buffer.
 ///
 /// # Panics
-/// If the frame is longer than [`FRAME_BYTES_MAX`]. The caller must respect the limit.
+/// If the frame is longer than [`MESSAGE_BYTES_MAX`]. The caller must respect the limit.
 pub(crate) fn put(out: &mut Vec<u8>, bytes: &[u8]) {
-    assert!(bytes.len() <= FRAME_BYTES_MAX, "frame too long: {} bytes", bytes.len());
+    assert!(bytes.len() <= MESSAGE_BYTES_MAX, "frame too long: {} bytes", bytes.len());
     out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
     out.extend_from_slice(bytes);
 }

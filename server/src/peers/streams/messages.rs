@@ -4,8 +4,9 @@
 
 use super::topics;
 use crate::node::outbox::{Lane, Queues};
+use crate::peers::RECEIVED_BYTES_MAX;
 use crate::peers::quic::compression::{Compressor, Decompressor};
-use crate::peers::quic::frame::{self, FRAME_BYTES_MAX};
+use crate::peers::quic::frame::{self, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::peers::table::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
 use crate::peers::table::state::PeersState;
 use anyhow::{Context as _, bail, ensure};
@@ -27,6 +28,8 @@ pub(in crate::peers) const PLAIN: u8 = 1;
 pub(in crate::peers) const COMPRESSED: u8 = 3;
 /// Approximate bytes of frames that are written together.
 const WRITE_BYTES: usize = 64 << 10;
+/// Bytes of the buffer for frames that stay allocated after a long message.
+const FRAMES_BYTES_KEPT: usize = 1 << 20;
 /// Time for which new deltas share the link with the answers to pulls, after some were dropped.
 /// Otherwise they could fill a slow link, and keep out the deltas that they depend on.
 const SHARING: Duration = Duration::from_secs(30);
@@ -126,7 +129,8 @@ impl MessageWriter {
         if is_repair {
             shared.metrics.repair_bytes_sent.increment(bytes.len() as u64);
         }
-        if bytes.len() <= FRAME_BYTES_MAX {
+        let is_switched = || shared.node.membership().version().has_format(11);
+        if bytes.len() <= FRAME_BYTES_MAX || bytes.len() <= MESSAGE_BYTES_MAX && is_switched() {
             frame::put(&mut self.frames, &bytes);
         } else {
             ensure!(!is_needed, "report too long: {} bytes", bytes.len());
@@ -142,6 +146,7 @@ impl MessageWriter {
         }
         shared.metrics.peer_bytes_sent.increment(self.frames.len() as u64);
         self.frames.clear();
+        self.frames.shrink_to(FRAMES_BYTES_KEPT);
         Ok(())
     }
 }
@@ -175,8 +180,9 @@ async fn read_frames(
     mut stream: &mut (dyn AsyncRead + Send + Unpin),
     decode: &mut (dyn FnMut(&[u8]) -> Result<Message, DecodeError> + Send),
 ) -> anyhow::Result<()> {
-    while let Some(length) = frame::read_length(&mut stream, FRAME_BYTES_MAX).await? {
-        let permits = u32::try_from(length.max(1)).expect("a frame's length has four bytes");
+    while let Some(length) = frame::read_length(&mut stream, MESSAGE_BYTES_MAX).await? {
+        let permits =
+            u32::try_from(length.clamp(1, RECEIVED_BYTES_MAX)).expect("a frame's length has four bytes");
         let memory = shared.memory.clone().acquire_many_owned(permits).await;
         let memory = memory.expect("the semaphore is never closed");
         let bytes = frame::read_body(&mut stream, length).await?;

@@ -74,6 +74,8 @@ pub struct StatusDetails {
     pub obstacles: Vec<String>,
     /// The queue databases whose home it is.
     pub queue_homes: Vec<u8>,
+    /// Time since a Redis command was last undone there at a limit, in seconds.
+    pub limited_s_ago: Option<u64>,
     /// Its copy of the strong keys; `None` until it knows that they are enabled.
     pub strong: Option<StrongDetails>,
     /// Its copies of the placements in its map, by their names.
@@ -162,6 +164,7 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         full_links: view.iter().filter_map(full_link).collect(),
         obstacles: membership.obstacles().iter().copied().map(describe).collect(),
         queue_homes: shared.node.queue_homes.own(),
+        limited_s_ago: shared.node.long_steps.limited_s_ago(),
         move_bytes_per_s: shared.node.move_bytes_per_s.load(Ordering::Relaxed),
         value_bytes_max: Some(shared.value_bytes_max as u64),
         strong: membership.has_store().then(|| membership.strong()).map(|state| StrongDetails {

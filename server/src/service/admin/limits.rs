@@ -1,9 +1,12 @@
-//! Warnings of limits that a cluster approaches over days, and at which it would refuse work.
+//! Warnings of limits that a cluster approaches or has reached, and at which it refuses work.
 
 use crate::disk::data_dir::DAMAGED_DBS_MAX;
 use crate::peers::StatusDetails;
 use meridian_core::causal::version_vector::ORIGINS_MAX;
 use meridian_core::cluster::coordinator::MEMBERS_MAX;
+
+/// Time for which the status warns of a Redis command that was undone, in seconds.
+const LIMITED_WARNING_S: u64 = 3_600;
 
 /// Returns a warning from three quarters of the members on.
 pub(super) fn of_members(members: usize) -> Option<String> {
@@ -18,7 +21,7 @@ pub(super) fn of_members(members: usize) -> Option<String> {
 /// Returns the warnings about one node. While all holders answer, a shard lists at most about half
 /// of the origins that it may have.
 pub(super) fn of_node(name: &str, details: &StatusDetails) -> impl Iterator<Item = String> + use<> {
-    let StatusDetails { origins, damaged_dbs, .. } = *details;
+    let StatusDetails { origins, damaged_dbs, limited_s_ago, .. } = *details;
     let of_origins = (4 * origins >= 3 * ORIGINS_MAX).then(|| {
         format!(
             "a shard at {name} remembers {origins} starts of nodes, and takes no writes of further ones from \
@@ -31,7 +34,14 @@ pub(super) fn of_node(name: &str, details: &StatusDetails) -> impl Iterator<Item
              more: check its disk, and delete `db.damaged-*` once the cluster is healthy"
         )
     });
-    of_origins.into_iter().chain(of_damage)
+    let of_commands = limited_s_ago.filter(|ago_s| *ago_s < LIMITED_WARNING_S).map(|_| {
+        format!(
+            "{name} has undone a Redis command or script at a limit in the last hour, which can stop a job \
+             queue: its log names the command and the limit; a higher `redis-script-timeout-ms` gives scripts \
+             more time"
+        )
+    });
+    of_origins.into_iter().chain(of_damage).chain(of_commands)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::node::jobs::Stepped;
 use crate::node::published::Published;
 use crate::service::error::ServiceError;
 use crate::service::homes::view::Duties;
-use crate::service::local::{self, ANSWER_TIME_MAX};
+use crate::service::local;
 use crate::service::queues::OwnTenure;
 use crate::service::reply::JobReply;
 use crate::service::request::{JobCall, PopId};
@@ -35,6 +35,9 @@ use tokio::time::{sleep, timeout};
 
 /// Time between two checks whether a takeover has ended.
 const TAKEOVER_CHECK_INTERVAL: Duration = Duration::from_millis(2);
+/// Maximum time of a script before the switch to format 11. A longer one would cost the home of a
+/// queue database its role.
+const UNSWITCHED_SCRIPT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The result of an attempt to run units of a job.
 pub(super) enum Attempted {
@@ -120,7 +123,10 @@ impl Service {
         let rest =
             Job { units: mem::take(&mut job.units), terms: job.terms.clone(), shards: job.shards.take() };
         let mut run = Box::new(Run::new(rest));
-        run.script_time_max = self.limits.script_time_max;
+        (run.script_time_max, run.rows_max) = (self.limits.script_time_max, self.limits.memory.unit_rows);
+        if !self.node.membership().version().has_format(11) {
+            run.script_time_max = run.script_time_max.min(UNSWITCHED_SCRIPT_TIME_MAX);
+        }
         run.aliases = self.node.membership().aliases();
         prepare(&mut run);
         let mut lacking = None;
@@ -162,6 +168,7 @@ impl Service {
                     break Some(refusal.into());
                 }
             }
+            run.heavy.drain(..).for_each(|unit| self.node.long_steps.report(unit, &self.metrics));
             lacking = count_step(&self.replies, &mut run, memory);
             if lacking.is_some() {
                 break None;
@@ -226,7 +233,7 @@ impl Service {
             };
             run = Box::pin(self.on_cold_thread(run, rehearse)).await?;
         }
-        let stepped = timeout(ANSWER_TIME_MAX, self.node.step_job(run)).await;
+        let stepped = timeout(self.limits.job_time_max(), self.node.step_job(run)).await;
         stepped.map_err(|_| ServiceError::new(Code::OutcomeUnknown, "the disk does not respond"))
     }
 

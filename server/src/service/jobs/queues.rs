@@ -9,7 +9,7 @@ use crate::node::popped::KEPT_MS;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::call_frame;
-use crate::service::queues::{QueueHome, SEARCH_TIME};
+use crate::service::queues::{QueueHome, ends_search};
 use crate::service::reply::JobReply;
 use crate::service::request::{CallOptions, HomeCall, PopId};
 use crate::service::state::Service;
@@ -79,7 +79,8 @@ impl<'a> HomeSearch<'a> {
                 }
                 Err(error) if is_unknown(&error) => return Err(error),
                 Err(error)
-                    if self.began.elapsed() >= SEARCH_TIME || self.is_abandoned.load(Ordering::Relaxed) =>
+                    if ends_search(self.service, self.shard, self.began, &error)
+                        || self.is_abandoned.load(Ordering::Relaxed) =>
                 {
                     let is_of_home = error.problem.code == Code::NotReady;
                     let refusal = if is_of_home { ServiceError::from(Refusal::NoHome) } else { error };

@@ -75,6 +75,14 @@ impl Chain {
         self.links[last?].permanent
     }
 
+    /// Returns the last write that has run, if it follows `seen` and makes a key permanent, and that
+    /// key.
+    pub(super) fn next_permanent(&self, seen: Option<usize>) -> Option<(usize, u64)> {
+        let link = self.links.last().filter(|link| link.before == seen)?;
+        let key = link.permanent.filter(|key| Some(*key) != self.permanent(seen))?;
+        Some((self.links.len() - 1, key))
+    }
+
     /// Judges an answer. `home` is `None` if a holder has handed out a kept reply. Returns the
     /// writes that no earlier answer has shown.
     pub(super) fn answer(&mut self, sight: Sight, home: Option<HomeName>) -> Result<Vec<usize>, String> {

@@ -17,6 +17,8 @@ pub(super) struct EraKeys {
     pub(super) chain: Chain,
     /// The writes of the chain whose reply a holder must hand out, and none has yet.
     pub(super) unkept: BTreeSet<usize>,
+    /// The writes that make a key permanent which a read without them has seen expire.
+    pub(super) refuted: BTreeSet<usize>,
     /// The last delta of the last round that was answered.
     pub(super) answered: Option<Dot>,
     /// The tasks whose push was answered, those that were taken, and those that a client has got.
@@ -57,10 +59,14 @@ impl EraKeys {
     ) -> Result<(), String> {
         if let (RequestResult::Read(sight, _) | RequestResult::Pushed(_, _, sight), true) =
             (result, has_rounds)
-            && let Some(write) =
-                self.chain.answer(*sight, Some(home))?.iter().find(|write| self.unkept.contains(write))
         {
-            return Err(format!("shows the write {write}, whose reply no holder has kept"));
+            for write in self.chain.answer(*sight, Some(home))? {
+                if self.unkept.contains(&write) {
+                    return Err(format!("shows the write {write}, whose reply no holder has kept"));
+                } else if self.refuted.contains(&write) {
+                    return Err(format!("shows the write {write}, which keeps a key that has expired"));
+                }
+            }
         }
         match result {
             RequestResult::Read(_, Some(lost)) => Err(format!("has lost {lost}")),

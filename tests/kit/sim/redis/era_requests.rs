@@ -60,7 +60,7 @@ impl Simulation {
     }
 
     /// Adds a task and a key with a short life, and tries to make the last such key permanent.
-    fn push_task(&mut self, client: Client) -> Result<Option<RequestResult>, String> {
+    pub(super) fn push_task(&mut self, client: Client) -> Result<Option<RequestResult>, String> {
         self.redis.homes.asked += 1;
         let task = self.redis.homes.asked;
         let keys = self.redis.homes.keys(client.era);
@@ -147,6 +147,11 @@ impl Simulation {
             && !self.plan.has(FaultKind::Clock)
         {
             lost = Some(format!("the permanent key brief{key}"));
+        }
+        if let Some((write, key)) = self.redis.homes.keys(client.era).chain.next_permanent(sight.last())
+            && self.run_in_queue(client, [format!("EXISTS brief{key}")])? == Some([false.into()])
+        {
+            self.redis.homes.keys(client.era).refuted.insert(write);
         }
         Ok(Some(RequestResult::Read(sight, lost)))
     }

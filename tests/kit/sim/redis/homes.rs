@@ -5,6 +5,7 @@
 //! - The database is [one Redis](super::chain), also for reads at `quorum` and for kept replies.
 //! - A task whose push was answered stays until a client takes it, and no two clients take it.
 //! - No lock is given to two clients, and a key that a write has made permanent stays.
+//! - No dot has two contents.
 //! - No replica shows half a script: each task is in two lists.
 //! - A consumer group delivers an entry once, and keeps it pending until it is acknowledged.
 //! - All that holds while an operator changes the region and the level, and while clocks differ
@@ -18,14 +19,16 @@ use super::super::plan::{FaultKind, SECOND};
 use super::chain::{HomeName, Sight};
 use super::era_keys::{EraKeys, RequestResult};
 use super::eras::{Era, EraEnds};
+use super::long_rounds::LongRound;
 use super::{Simulation, node_id};
 use crate::faults::Fault;
-use meridian_core::base::id::{Dot, RequestId, ShardId};
+use meridian_core::base::id::{Dot, OriginId, RequestId, ShardId};
 use meridian_core::base::name::Bucket;
 use meridian_core::cluster::coordinator::{ClusterCommand, Lineage, QueueMajority, QueueRegion};
 use meridian_core::message::queue_round::KeptReply;
 use meridian_core::node::{
-    Condition, HomeState, Input, Level, Output, QueueDraft, RoundStart, RoundTicket, Tenure, Wait, Waited,
+    Condition, HomeState, Input, Level, Now, Output, QueueDraft, RoundStart, RoundTicket, Tenure, Wait,
+    Waited,
 };
 use rand::RngExt;
 use std::collections::BTreeMap;
@@ -52,7 +55,14 @@ pub(super) struct QueueClients {
     kept: BTreeMap<u64, (Era, Sight)>,
     /// The reads at `quorum`, each with the last delta that was answered before it.
     reads: BTreeMap<RequestId, (Era, u64, Dot)>,
+    /// The last delta that was proposed under each origin.
+    proposed: BTreeMap<OriginId, Dot>,
     last_home: Option<HomeName>,
+    /// The home that begins a long round after the present turn.
+    pub(super) wants_long_round: Option<HomeName>,
+    pub(super) long_rounds: BTreeMap<(usize, u32), LongRound>,
+    /// The time of the commands, while a long round ends.
+    pub(super) round_time: Option<Now>,
     /// True while clients try the cluster at the end.
     is_trying: bool,
     /// True if the reply to the last unit must wait for a majority, at a home without rounds.
@@ -134,7 +144,10 @@ impl Simulation {
         let tenure = self.redis.homes.tenures.get(&(at, machine.run)).copied().unwrap_or_default();
         let home = (at, machine.run, tenure.id);
         let is_home = tenure.admits(now.mono_ms) && self.redis.homes.lineages[&home] == machine.map().lineage;
-        if !is_home || machine.node.begin_round(now, shard) != RoundStart::Begun {
+        if is_home && tenure.has_rounds && !self.is_ending && self.rng.redis.random_ratio(1, 200) {
+            self.redis.homes.wants_long_round = Some(home);
+            return Ok(());
+        } else if !is_home || machine.node.begin_round(now, shard) != RoundStart::Begun {
             if self.rng.redis.random_ratio(1, 3) {
                 self.read_tasks(Client { at, home, era: self.era(at, tenure.has_rounds) })?;
             }
@@ -145,12 +158,15 @@ impl Simulation {
     }
 
     /// Runs one or two requests in the round that has begun, and ends it.
-    fn run_round(&mut self, client: Client) -> Result<(), String> {
+    pub(super) fn run_round(&mut self, client: Client) -> Result<(), String> {
         let (Client { at, home, era }, shard) = (client, self.queue_shard());
         let (mut held, mut kept) = (Vec::new(), Vec::new());
         let at_once = Awaited::Sync(self.machines[at].unsynced.len() + 1, None);
-        for _ in 0..self.rng.redis.random_range(1..=2) {
-            let Some(result) = self.run_request(client)? else { continue };
+        // The judges of the other requests assume that they began just now.
+        let is_long = self.redis.homes.round_time.is_some();
+        for _ in 0..if is_long { 1 } else { self.rng.redis.random_range(1..=2) } {
+            let result = if is_long { self.push_task(client)? } else { self.run_request(client)? };
+            let Some(result) = result else { continue };
             let (machine, clients) = (&self.machines[at], &mut self.redis.homes);
             if machine.node.round_draft().is_some_and(QueueDraft::has_writes) {
                 if let RequestResult::Pushed(task, _, sight) = result {
@@ -167,7 +183,15 @@ impl Simulation {
                 clients.open.push(OpenRequest { home, era, awaits, result });
             }
         }
-        let awaits = self.machines[at].node.end_round(kept).map_or(at_once, Awaited::Verdict);
+        let now = self.machines[at].clock.now(self.now_us);
+        let ticket = self.machines[at].node.end_round(now, kept);
+        if let Some(last) = ticket.and_then(|ticket| ticket.last())
+            && let Some(earlier) = self.redis.homes.proposed.insert(last.origin, last)
+            && !self.machines[at].replica(shard).vector().covers(earlier)
+        {
+            return Err(format!("n{} proposes other writes for the dots up to {earlier:?}", at + 1));
+        }
+        let awaits = ticket.map_or(at_once, Awaited::Verdict);
         self.redis.homes.open.extend(held.into_iter().map(|result| OpenRequest {
             home,
             era,
@@ -183,7 +207,11 @@ impl Simulation {
         match output {
             Output::Home { shard: of, state } if *of == shard => {
                 let home = (at, machine.run, state.tenure.id);
-                self.redis.homes.lineages.entry(home).or_insert(machine.map().lineage);
+                let lineage = self.redis.homes.lineages.entry(home).or_insert(machine.map().lineage);
+                // A home with rounds takes office anew in another cluster, within the same tenure.
+                if state.tenure.has_rounds {
+                    *lineage = machine.map().lineage;
+                }
             }
             Output::Unread { shard: of, .. } if *of == shard => self.redis.homes.has_damaged_log = true,
             Output::KeptReply(KeptReply { id, .. }) => {

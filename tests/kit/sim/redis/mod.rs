@@ -6,6 +6,7 @@ mod chain;
 mod eras;
 mod era_keys;
 mod homes;
+mod long_rounds;
 mod era_requests;
 mod ledger;
 mod publications;
@@ -302,8 +303,8 @@ impl Simulation {
         let audience =
             Everybody((0..self.machines.len()).filter(|other| *other != at).map(node_id).collect());
         let Machine { node, disk, clock, .. } = &mut self.machines[at];
-        let ran =
-            node.transaction(clock.now(self.now_us), disk, |transaction| run.step(transaction, &audience));
+        let now = self.redis.homes.round_time.unwrap_or_else(|| clock.now(self.now_us));
+        let ran = node.transaction(now, disk, |transaction| run.step(transaction, &audience));
         ran.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;
         self.trace(|_| format!("n{}: {line}: {:?}", at + 1, run.replies));
         self.redis.homes.is_reply_held = run.needs_copies();

@@ -6,6 +6,7 @@
 //! reader or peer has seen it by then. Peers may show a part of the kept writes for a while,
 //! but never a part of a [unit](super::unit).
 
+use super::unit::UNIT_BYTES_MAX;
 use crate::base::expiry::ClusterTime;
 use crate::base::id::{Dot, NodeId, ShardId};
 use crate::base::name::{Bucket, ShardCount};
@@ -137,9 +138,11 @@ impl Transaction<'_> {
         assert!(request.keyed.is_none(), "a transaction has no idempotency keys");
         self.save(key.shard, key.bucket);
         let applied = self.node.apply_write(self.step, key, request, true);
-        if applied.is_ok() && self.node.unit.is_some_and(|unit| unit.is_too_large()) {
+        let has_rounds = self.node.versions.own().has_format(11);
+        let bytes_max = if has_rounds { self.node.config.queue_unit_bytes_max } else { UNIT_BYTES_MAX };
+        if applied.is_ok() && self.node.unit.is_some_and(|unit| unit.is_too_large(bytes_max)) {
             self.undo();
-            return Err(Refusal::UnitTooLarge);
+            return Err(Refusal::UnitTooLarge(bytes_max >> 20));
         }
         applied.map(|(made, _)| made.written).map_err(|failure| self.refuse(key.shard, failure))
     }

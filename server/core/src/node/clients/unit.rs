@@ -9,9 +9,9 @@
 
 use crate::causal::delta::Delta;
 
-/// Maximum size of a unit in bytes, so that it fits a message. A larger one is undone in a queue
-/// database, and divided elsewhere.
-const UNIT_BYTES_MAX: usize = 16 << 20;
+/// Maximum size of a unit in bytes, so that it fits a message of every release. A larger one is
+/// divided. In a queue database it is undone, unless rounds allow more.
+pub(super) const UNIT_BYTES_MAX: usize = 16 << 20;
 
 /// The writes of a transaction that are not kept yet.
 #[derive(Clone, Copy, Debug, Default)]
@@ -44,7 +44,7 @@ impl OpenUnit {
     }
 
     /// True if the writes must be undone.
-    pub(crate) fn is_too_large(&self) -> bool {
-        self.is_of_queue && self.bytes > UNIT_BYTES_MAX
+    pub(crate) fn is_too_large(&self, bytes_max: usize) -> bool {
+        self.is_of_queue && self.bytes > bytes_max
     }
 }

@@ -123,7 +123,7 @@ impl Node {
         let effects = coordinator.end_turn(&mut self.turn.batch);
         let outputs = &mut self.turn.outputs;
         if effects.has_new_map {
-            outputs.push(Output::Map(coordinator.map().clone()));
+            outputs.push(Output::Map(coordinator.map().clone().into()));
         }
         let answers = effects.answers.into_iter().map(|(id, answer)| Output::Commanded { id, answer });
         outputs.extend(answers);

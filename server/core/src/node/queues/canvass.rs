@@ -116,7 +116,7 @@ impl Canvass {
     /// Lets the next question leave at once. With `is_proposing` it carries the own round.
     pub(super) fn hurry(&mut self, is_proposing: bool) {
         self.asked_ms = None;
-        self.is_proposing |= is_proposing;
+        self.is_proposing = is_proposing;
     }
 
     /// True if the holders whose votes count and agree are a majority. This node agrees.
@@ -188,7 +188,8 @@ impl Canvass {
         }
         for to in facts.membership.connected_holders(facts.shard) {
             let heard = self.heard.get(&to).filter(|it| Some(&it.asked_ms) > self.transfers.get(&to));
-            let is_own = own.id.term.run == self.run && !own.deltas.is_empty();
+            // The round of an earlier term would have to be sent once more.
+            let is_own = own.id.term == vote.term() && own.id.term.run == self.run && !own.deltas.is_empty();
             let sends =
                 is_proposing || is_own && heard.is_some_and(|it| it.accepted.max(it.waiting) < own.id);
             let known = vote.offer_of(to).map_or(own.id, |offer| offer.id);

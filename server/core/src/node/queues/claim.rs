@@ -207,6 +207,16 @@ impl Claim {
         self.room = common.unwrap_or(self.room);
     }
 
+    /// Iterates over the holders that have promised at some time.
+    pub(super) fn promisers(&self) -> impl Iterator<Item = NodeId> {
+        self.promises.keys().copied()
+    }
+
+    /// Moves the end of the claim without new promises. Only a planted bug does that.
+    pub(super) fn prolong(&mut self, now_ms: u64) {
+        self.until_ms = now_ms + TENURE_MS;
+    }
+
     /// Iterates over the holders that have promised lately, each with true if it is fit.
     pub(super) fn supporters(&self, now_ms: u64) -> impl Iterator<Item = (NodeId, bool)> {
         let recent = self.promises.iter().filter(move |(_, (asked_ms, _))| now_ms < asked_ms + 2 * RENEW_MS);

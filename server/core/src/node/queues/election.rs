@@ -133,6 +133,24 @@ impl HomeElection {
         }
     }
 
+    /// Replaces the claim after a long round, if it has run out or soon will. The promises are not
+    /// given back, because a successor would lack the round. Another node may have been the home
+    /// meanwhile, so this one begins as a candidate.
+    pub(super) fn stand_again(&mut self, facts: &HolderFacts<'_>, _: &mut Vec<Output>) {
+        let now_ms = facts.now_ms;
+        let Some(claim) = self.claim.as_mut().filter(|claim| claim.has_run_out(now_ms + TENURE_MS / 2))
+        else {
+            return;
+        };
+        if facts.planted.has(Bug::LongRoundKeepsLease) {
+            return claim.prolong(now_ms);
+        }
+        self.ended = claim.tenure().map_or(self.ended, Tenure::ended);
+        let request = PromiseRequest { asked_ms: now_ms, is_home: false, ..claim.request };
+        *claim = Claim::new(request, claim.majority.clone());
+        claim.has_newcomer = true;
+    }
+
     /// Takes a peer's message.
     pub(in crate::node) fn hear(
         &mut self,
@@ -249,8 +267,7 @@ impl HomeElection {
             self.claim.insert(again).has_newcomer = true;
             return;
         }
-        self.ended =
-            claim.tenure().map_or(self.ended, |tenure| Tenure { until_ms: 0, is_open: false, ..tenure });
+        self.ended = claim.tenure().map_or(self.ended, Tenure::ended);
         self.promiser.release(claim.request, facts.now_ms);
         facts.tell_holders(claim.request, PromiseContent::Release { successor }, outputs);
         self.rests_until_ms =

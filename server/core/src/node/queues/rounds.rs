@@ -31,6 +31,8 @@ pub(super) struct ShardRounds {
     pub(super) proposed: Option<Dot>,
     /// True if the holders have not been told that the last round of this home is committed.
     pub(super) is_untold: bool,
+    /// False if no home within reach can end the accepted round.
+    pub(super) may_commit: bool,
     /// The last poll of each peer that waits for the round with this last delta, and its arrival.
     polls: BTreeMap<(NodeId, Option<Dot>), (PollId, Now)>,
 }
@@ -38,7 +40,15 @@ pub(super) struct ShardRounds {
 impl ShardRounds {
     pub(super) fn new(run: OriginId, vote: HolderVote) -> ShardRounds {
         let canvass = Canvass::new(run);
-        ShardRounds { run, vote, canvass, proposed: None, is_untold: false, polls: BTreeMap::new() }
+        ShardRounds {
+            run,
+            vote,
+            canvass,
+            proposed: None,
+            is_untold: false,
+            may_commit: true,
+            polls: BTreeMap::new(),
+        }
     }
 
     /// Does what follows from the votes and from the replica.
@@ -49,6 +59,7 @@ impl ShardRounds {
         outputs: &mut Vec<Output>,
     ) {
         let ShardRounds { run, vote, canvass, .. } = self;
+        self.may_commit = claim.is_some() || vote.round().last().is_some() && facts.can_stand();
         canvass.look(facts, vote.review(facts));
         if !facts.membership.holds(facts.shard) {
             return;

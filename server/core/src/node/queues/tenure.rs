@@ -38,6 +38,11 @@ impl Tenure {
         self.is_open && now_ms < self.until_ms
     }
 
+    /// Returns the tenure as it is after its end.
+    pub(super) fn ended(self) -> Tenure {
+        Tenure { until_ms: 0, is_open: false, ..self }
+    }
+
     /// Tells whether a request that began in the tenure `id`, and saw this many deltas, may be
     /// answered. Returns `None` until that is decided.
     pub fn confirms(&self, id: u64, deltas: u64) -> Option<bool> {

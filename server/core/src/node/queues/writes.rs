@@ -8,11 +8,17 @@
 //! The shell begins a round whenever clients wait. A reply from before the round's first write may
 //! leave with its turn: the lease shows that the replica has all rounds. The others wait for the
 //! verdict.
+//!
+//! A script may take longer than a promise lasts. The shell then repeats the home's last request,
+//! so that no other node takes over, and the home takes office anew when the script has ended. The
+//! protocol allows both at any time, so its safety does not depend on them.
 
 use super::election::HomeElection;
 use super::holder::scope_of;
 use crate::base::id::{Dot, NodeId, ShardId};
 use crate::base::planted::Bug;
+use crate::message::Message;
+use crate::message::promise::{PromiseContent, PromiseMessage, PromiseRequest};
 use crate::message::queue_round::{KeptReply, QueueRound, VoteMessage};
 use crate::node::cluster::moves::further_origin;
 use crate::node::replication::messages::{belongs, units};
@@ -24,6 +30,9 @@ use alloc::vec::Vec;
 
 /// Memory of a round's deltas after which it takes no further command, in bytes.
 const ROUND_BYTES_MAX: usize = 4 << 20;
+/// Time from which a round is long, and between two repetitions of its [`HomeReminder`], in
+/// milliseconds.
+pub const LONG_ROUND_MS: u64 = 500;
 
 /// A round that is being made.
 #[derive(Clone, Debug)]
@@ -33,6 +42,25 @@ pub struct QueueDraft {
     pub(crate) before: Option<BeforeWrites>,
     /// Memory of the deltas that were made, also of those that were undone, in bytes.
     pub(crate) bytes: usize,
+    began_ms: u64,
+    /// The request that keeps the promises while the round is being made.
+    pub reminder: HomeReminder,
+}
+
+/// The last request of a home, and the holders that have promised it.
+#[derive(Clone, Debug)]
+pub struct HomeReminder {
+    shard: ShardId,
+    request: PromiseRequest,
+    holders: Vec<NodeId>,
+}
+
+impl HomeReminder {
+    /// Iterates over the messages and their receivers.
+    pub fn messages(&self) -> impl Iterator<Item = (NodeId, Message)> {
+        let ask = PromiseMessage { shard: self.shard, request: self.request, content: PromiseContent::Ask };
+        self.holders.iter().map(move |to| (*to, Message::Promise(ask)))
+    }
 }
 
 /// The answer to the wish for a round.
@@ -50,8 +78,6 @@ pub enum RoundStart {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoundTicket {
     shard: ShardId,
-    /// The id of the tenure.
-    tenure: u64,
     /// The last delta; `None` if the round was undone.
     last: Option<Dot>,
 }
@@ -68,8 +94,9 @@ impl RoundTicket {
         if node.shards[self.shard].replica.vector().covers(last) {
             return Some(true);
         }
-        let claim = node.homes.claim(self.shard).filter(|claim| claim.began_ms == self.tenure);
-        claim.is_none_or(|claim| claim.is_idle()).then_some(false)
+        // A later home may commit the round, so the end of a claim decides nothing.
+        let rounds = &node.homes.shards[&self.shard].rounds;
+        (rounds.vote.round().last() != Some(last) || !rounds.may_commit).then_some(false)
     }
 }
 
@@ -100,6 +127,9 @@ impl Node {
         } else if claim.writes_at_once() || !claim.is_idle() {
             return RoundStart::Begun;
         }
+        let own = self.membership.members().map(|members| members.own);
+        let holders = claim.promisers().filter(|holder| Some(*holder) != own).collect();
+        let reminder = HomeReminder { shard, request: claim.request, holders };
         // Writes to other keys use the dots of the run's first origin while the round is open. A
         // dot that was proposed may still be committed, so the next round must not have it again.
         let applied = self.shards[shard].replica.vector();
@@ -115,7 +145,8 @@ impl Node {
         let mut before = BeforeWrites::new(self);
         before.save(&mut self.shards, shard);
         self.shards[shard].replica.write_as(origin);
-        self.homes.draft = Some(QueueDraft { shard, before: Some(before), bytes: 0 });
+        self.homes.draft =
+            Some(QueueDraft { shard, before: Some(before), bytes: 0, began_ms: now.mono_ms, reminder });
         RoundStart::Begun
     }
 
@@ -126,24 +157,26 @@ impl Node {
 
     /// Takes the writes of the round back, and proposes them. Every holder that applies them puts
     /// out `replies`. Returns `None` if all replies may leave with this turn.
-    pub fn end_round(&mut self, replies: Vec<KeptReply>) -> Option<RoundTicket> {
-        let QueueDraft { shard, before, bytes } = self.homes.draft.take()?;
-        let tenure = self.homes.claim(shard).expect("no input ends a claim during a round").began_ms;
-        let Some(before) = before else {
-            return (bytes > 0).then_some(RoundTicket { shard, tenure, last: None });
-        };
-        let (deltas, clock) = (self.fresh.split_off(before.fresh()), self.clock);
-        before.end(self, false);
-        // Other writes must not get the timestamps of these.
-        self.clock = clock;
-        let last = deltas.last()?.dot;
-        let base = self.shards[shard].replica.vector().clone();
-        self.homes.propose(
-            shard,
-            QueueRound { base, deltas, replies, ..QueueRound::default() },
-            self.stepped_ms,
-        );
-        Some(RoundTicket { shard, tenure, last: Some(last) })
+    pub fn end_round(&mut self, now: Now, replies: Vec<KeptReply>) -> Option<RoundTicket> {
+        let QueueDraft { shard, before, bytes, began_ms, .. } = self.homes.draft.take()?;
+        self.stepped_ms = now.mono_ms;
+        let mut ticket = (before.is_none() && bytes > 0).then_some(RoundTicket { shard, last: None });
+        if let Some(before) = before {
+            let (deltas, clock) = (self.fresh.split_off(before.fresh()), self.clock);
+            before.end(self, false);
+            // Other writes must not get the timestamps of these.
+            self.clock = clock;
+            if let Some(last) = deltas.last() {
+                ticket = Some(RoundTicket { shard, last: Some(last.dot) });
+                let base = self.shards[shard].replica.vector().clone();
+                let round = QueueRound { base, deltas, replies, ..QueueRound::default() };
+                self.homes.propose(shard, round, now.mono_ms);
+            }
+        }
+        if now.mono_ms >= began_ms + LONG_ROUND_MS {
+            self.elect(shard, HomeElection::stand_again);
+        }
+        ticket
     }
 
     /// Takes a peer's vote.

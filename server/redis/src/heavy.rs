@@ -1,0 +1,56 @@
+//! Units that have held up a node's other writes, or have reached a limit. Some libraries hide the
+//! error, and try again for ever, so the node tells its operator.
+
+use crate::call::Budget;
+use crate::error::Error;
+use crate::job::Unit;
+use crate::reply::Reply;
+use crate::table::Action;
+use meridian_core::types::Refusal;
+use std::time::Duration;
+
+/// Time from which a step counts as long.
+const LONG_TIME: Duration = Duration::from_secs(1);
+
+/// A command, MULTI or script of which an operator should know.
+#[derive(Clone, Debug)]
+pub struct HeavyUnit {
+    /// The name of the command, or the hash of the script. A MULTI names its first script or write.
+    pub command: String,
+    /// The database.
+    pub database: u8,
+    /// The time for which other writes have waited.
+    pub took: Duration,
+    /// The error, if a limit has undone the unit.
+    pub limit: Option<String>,
+}
+
+impl HeavyUnit {
+    /// Returns the facts about a unit that has run, unless it was an ordinary one.
+    pub(crate) fn of(
+        unit: &Unit,
+        budget: &Budget,
+        error: Option<&Error>,
+        took: Duration,
+    ) -> Option<HeavyUnit> {
+        let is_limit =
+            |error: &&Error| budget.is_exceeded || matches!(error, Error::Refused(Refusal::UnitTooLarge(_)));
+        let limit = error.filter(is_limit);
+        if limit.is_none() && took < LONG_TIME {
+            return None;
+        }
+        let writes = unit.commands().iter().filter(|command| command.spec().writes());
+        let named = writes.min_by_key(|command| !matches!(command.spec().action, Action::Script))?;
+        let prefix = if matches!(unit, Unit::Multi(..)) { "MULTI with " } else { "" };
+        let limit = limit.map(|error| match Reply::from(error.clone()) {
+            Reply::Error(text) => text,
+            _ => unreachable!("the reply for an error is one"),
+        });
+        Some(HeavyUnit {
+            command: format!("{prefix}{}", named.describe()),
+            database: named.database(),
+            took,
+            limit,
+        })
+    }
+}

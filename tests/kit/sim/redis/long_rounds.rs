@@ -1,0 +1,61 @@
+//! Scripts that take seconds: the home does nothing else meanwhile, and its shell repeats the
+//! request for promises.
+
+use super::super::machine::index_of;
+use super::super::plan::SECOND;
+use super::Simulation;
+use super::homes::Client;
+use meridian_core::node::{LONG_ROUND_MS, Now, RoundStart};
+use rand::RngExt;
+
+/// A round that has begun. Its script runs at its end, so that no checker sees the writes before.
+pub(super) struct LongRound {
+    client: Client,
+    began: Now,
+    reminded_us: u64,
+}
+
+impl Simulation {
+    /// Begins the long round that a client has asked for in the turn that has just ended.
+    pub(in super::super) fn begin_long_round(&mut self, at: usize) {
+        let Some(home) = self.redis.homes.wants_long_round.take().filter(|home| home.0 == at) else { return };
+        let (shard, client) = (self.queue_shard(), Client { at, home, era: self.era(at, true) });
+        let machine = &mut self.machines[at];
+        let began = machine.clock.now(self.now_us);
+        if machine.node.begin_round(began, shard) == RoundStart::Begun && machine.node.round_draft().is_some()
+        {
+            machine.paused_until_us = self.now_us + self.rng.redis.random_range(SECOND / 2..6 * SECOND);
+            self.redis
+                .homes
+                .long_rounds
+                .insert((at, machine.run), LongRound { client, began, reminded_us: self.now_us });
+            self.trace(|_| format!("n{} begins a long round", at + 1));
+        }
+    }
+
+    /// Repeats the request of a home that is in a long round, if that is due.
+    pub(in super::super) fn remind_holders(&mut self, at: usize) {
+        let machine = &self.machines[at];
+        if let Some(round) = self.redis.homes.long_rounds.get_mut(&(at, machine.run))
+            && let Some(draft) = machine.node.round_draft().filter(|_| machine.is_up)
+            && self.now_us >= round.reminded_us + LONG_ROUND_MS * 1_000
+        {
+            round.reminded_us = self.now_us;
+            for (to, message) in draft.reminder.clone().messages() {
+                self.send(at, index_of(to), &message);
+            }
+        }
+    }
+
+    /// Ends the long round of a node, if it has one. A turn begins with this.
+    pub(in super::super) fn end_long_round(&mut self, at: usize) -> Result<(), String> {
+        let Some(round) = self.redis.homes.long_rounds.remove(&(at, self.machines[at].run)) else {
+            return Ok(());
+        };
+        self.figures.queue_long_rounds += 1;
+        self.redis.homes.round_time = Some(round.began);
+        let ran = self.run_round(round.client);
+        self.redis.homes.round_time = None;
+        ran
+    }
+}
