@@ -1,18 +1,19 @@
 # `make redis-clients`. The libraries are installed below $(CLIENTS), as tests/tools.mk does it.
 
-# Topologies of tests/redis-clients/main.rs, like `real_redis one_region`. Without it, all.
+# Tests of tests/redis-clients/main.rs, like `real_redis one_region backlogs`. Without it, all.
 TOPOLOGIES ?=
 CLIENTS = $(TOOLS)/redis-clients
 CLIENT_LISTS = requirements.txt requirements-arq.txt package.json package-lock.json
 # The release of Debian pins these. They are installed in the system, and start no server.
-CLIENT_PACKAGES = ruby-sidekiq php-cli php-redis php-symfony-cache php-symfony-lock
+CLIENT_PACKAGES = ruby-sidekiq php-cli php-redis php-symfony-cache php-symfony-lock \
+	php-symfony-redis-messenger php-illuminate-queue php-illuminate-redis
 
 # Node looks for packages beside the file that imports them.
 .PHONY: redis-clients queue-jobs .redis-libraries
 redis-clients queue-jobs: export CLIENTS := $(CLIENTS)
 redis-clients: export REDIS := $(REDIS)
 redis-clients: $(REDIS) .redis-libraries build ## runs libraries for Redis from PyPI, npm and Debian on two nodes
-	cp tests/redis-clients/workloads.mjs tests/redis-clients/queues/bull.mjs "$(CLIENTS)/node/"
+	cp tests/redis-clients/*.mjs tests/redis-clients/queues/bull.mjs "$(CLIENTS)/node/"
 	$(SUITE) redis_clients -- --nocapture --test-threads 1 --skip jobs:: --skip outages:: $(TOPOLOGIES)
 
 queue-jobs: .redis-libraries build ## runs JOBS=10000 tasks of Celery, RQ and BullMQ in three regions, and a lock, while homes fail

@@ -3,6 +3,7 @@
 //! A workload gets two addresses in `REDIS_A` and `REDIS_B`. With `REDIS_LAG=0` it may not wait
 //! between a write at one and a read at the other.
 
+mod backlogs;
 mod jobs;
 mod outages;
 
@@ -19,7 +20,8 @@ const WORKLOADS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/redis-clients");
 fn real_redis() -> Result<()> {
     let scratch = Scratch::new("clients-redis");
     let server = RedisServer::start(&scratch);
-    run_workloads([server.address(); 2], 0)
+    run_workloads([server.address(); 2], 0)?;
+    run_streams([server.address(); 2])
 }
 
 #[test]
@@ -47,6 +49,19 @@ fn queue_database() -> Result<()> {
     run(queues, [0, 1].map(|at| cluster.nodes[at].redis()), 0).with_context(|| logs(&cluster))
 }
 
+/// Runs libraries that need one order of a stream, on a database 0 that means database 16.
+#[test]
+fn database_0_as_a_queue_database() -> Result<()> {
+    let scratch = Scratch::new("clients-streams");
+    let cluster = outages::start(&scratch, 20)?;
+    let command = cluster.nodes[0].cli(&["cluster", "queues", "--databases", "0", "--yes", "--data-dir"]);
+    command.arg(cluster.nodes[0].data()).run()?;
+    for node in &cluster.nodes {
+        node.wait_status(|status| status["queues"]["databases"][0] == 0)?;
+    }
+    run_streams([0, 1].map(|at| cluster.nodes[at].redis())).with_context(|| logs(&cluster))
+}
+
 fn logs(cluster: &Cluster) -> String {
     cluster.nodes.iter().map(|node| node.log()).collect()
 }
@@ -60,9 +75,13 @@ fn run_on_nodes(regions: [&str; 2], options: &[&str], lag_seconds: u64) -> Resul
 
 /// Runs all workloads. A read may wait `lag_seconds` for a write.
 fn run_workloads(addresses: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {
-    let node = Program::new("node").words("--test-reporter=spec workloads.mjs");
     run(python()?, addresses, lag_seconds)?;
-    run(node.current_dir(installed()?.join("node")), addresses, lag_seconds)
+    run(node("workloads.mjs")?, addresses, lag_seconds)
+}
+
+fn run_streams(addresses: [SocketAddr; 2]) -> Result<()> {
+    run(php("messenger.php"), addresses, 0)?;
+    run(node("streams.mjs")?, addresses, 0)
 }
 
 fn installed() -> Result<PathBuf> {
@@ -72,6 +91,14 @@ fn installed() -> Result<PathBuf> {
 fn python() -> Result<Program> {
     let python = Program::new(installed()?.join("python/bin/python"));
     Ok(python.words("-B -m unittest --verbose").current_dir(WORKLOADS))
+}
+
+fn node(file: &str) -> Result<Program> {
+    Ok(Program::new("node").args(["--test-reporter=spec", file]).current_dir(installed()?.join("node")))
+}
+
+fn php(file: &str) -> Program {
+    Program::new("php").arg(file).current_dir(WORKLOADS)
 }
 
 fn run(program: Program, [first, second]: [SocketAddr; 2], lag_seconds: u64) -> Result<()> {

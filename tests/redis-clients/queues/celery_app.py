@@ -1,9 +1,12 @@
 """Celery, with Redis as its broker and as its store of results."""
 
+import os
+
 from application import URL, perform, produce
 from celery import Celery
 
 app = Celery(broker=URL, backend=URL)
+app.conf.task_default_queue = os.environ.get("QUEUE", "celery")
 app.conf.task_acks_late = True
 app.conf.broker_transport_options = {
     "visibility_timeout": 5,
