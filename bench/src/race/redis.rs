@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// A client of Redis. A write must be acknowledged, and a read must return the value of its key.
-pub(crate) struct Redis {
+pub(crate) struct Redis<const DATABASE: u8 = 0> {
     address: SocketAddr,
     stream: Option<TcpStream>,
     command: Vec<u8>,
@@ -17,7 +17,7 @@ pub(crate) struct Redis {
     received: Vec<u8>,
 }
 
-impl Driver for Redis {
+impl<const DATABASE: u8> Driver for Redis<DATABASE> {
     fn new(address: SocketAddr) -> Self {
         Redis { address, stream: None, command: Vec::new(), expected: Vec::new(), received: Vec::new() }
     }
@@ -32,7 +32,7 @@ impl Driver for Redis {
     }
 }
 
-impl Redis {
+impl<const DATABASE: u8> Redis<DATABASE> {
     /// Builds the command of an operation, and the answer that it must get.
     fn prepare(&mut self, Operation { kind, key }: Operation, value: &[u8]) -> io::Result<()> {
         let Redis { command, expected, .. } = self;
@@ -52,15 +52,25 @@ impl Redis {
         Ok(())
     }
 
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let mut stream = TcpStream::connect(self.address).await?;
+        stream.set_nodelay(true)?;
+        if DATABASE > 0 {
+            let mut reply = [0; 5];
+            stream.write_all(format!("SELECT {DATABASE}\r\n").as_bytes()).await?;
+            stream.read_exact(&mut reply).await?;
+            if reply != *b"+OK\r\n" {
+                return Err(io::Error::other(format!("cannot select the database {DATABASE}")));
+            }
+        }
+        Ok(stream)
+    }
+
     /// Sends the command and checks the answer. After an error the connection is closed.
     async fn send(&mut self) -> io::Result<()> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
-            None => {
-                let stream = TcpStream::connect(self.address).await?;
-                stream.set_nodelay(true)?;
-                stream
-            }
+            None => self.connect().await?,
         };
         stream.write_all(&self.command).await?;
         self.received.clear();
