@@ -9,7 +9,6 @@ use crate::race::report::RaceReport;
 use crate::race::summary::Standing;
 use crate::race::{self, Entrant, servers};
 use crate::workload::Workload::{Get, Put};
-use meridian_harness::NodeProcess;
 use std::path::Path;
 
 /// Runs all races and reports the results. Each race has new nodes.
@@ -42,19 +41,12 @@ pub(crate) fn run(both: &BaselineOptions) -> anyhow::Result<()> {
             })
         })?;
     }
-    report.race(|directory| {
-        pair::<Redis<16>, _>(both, "SET in a queue database, three nodes", directory, |binary, directory| {
-            let cluster = servers::redis_cluster(binary, directory)?;
-            let addresses = Vec::from_iter(cluster.nodes.iter().map(NodeProcess::redis));
-            Ok((options.run_on_cluster(&addresses, Put), cluster))
-        })
-    })?;
     report.detail("old_version", &*old);
     report.finish(&format!("The old binary is {old}. A ratio below 1 means that the new one is slower.\n"))
 }
 
 /// Races the two binaries. `start` returns the load for a binary, and its running processes.
-fn pair<D: Driver, P>(
+pub(crate) fn pair<D: Driver, P>(
     both: &BaselineOptions,
     work: &str,
     directory: &Path,

@@ -8,9 +8,9 @@
 //! ```
 //!
 //! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
-//! compares it with Redis and etcd, and `baseline` with another binary of Meridian. `stalls` slows
-//! the disks. All four are lists of races. `transfer` measures the commands that move data in and
-//! out.
+//! compares it with Redis and etcd, and `baseline` and `queues` with another binary of Meridian.
+//! `stalls` slows the disks. All five are lists of races. `transfer` measures the commands that move
+//! data in and out.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 
@@ -29,6 +29,7 @@ mod race;
 mod ceilings;
 mod peers;
 mod baseline;
+mod queues;
 mod stalls;
 mod watch;
 
@@ -57,6 +58,9 @@ fn main() -> ExitCode {
         }
         Command::Baseline(options) => {
             exit(options.common.check_for_cluster().map(|()| baseline::run(&options).map(|()| true)))
+        }
+        Command::Queues(options) => {
+            exit(options.common.check_for_cluster().map(|()| queues::run(&options).map(|()| true)))
         }
     }
 }

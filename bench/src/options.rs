@@ -113,6 +113,15 @@ Example:
   meridian-bench baseline --bin target/release/meridian --old /usr/bin/meridian"
     )]
     Baseline(Box<BaselineOptions>),
+    /// Compares the queue databases of two binaries: their rate, and their latency across regions.
+    #[command(
+        mut_arg("rounds", |rounds| rounds.default_value("20")),
+        mut_arg("bin", |bin| bin.help("The new binary `meridian`")),
+        after_help = "\
+Example:
+  meridian-bench queues --bin target/release/meridian --old /usr/bin/meridian"
+    )]
+    Queues(Box<BaselineOptions>),
     /// Measures nodes with ten times as much data as cache, on disks whose reads take 1 ms.
     #[command(
         mut_arg("rounds", |rounds| rounds.default_value("3")),
@@ -151,7 +160,7 @@ pub(crate) enum StallPart {
     LargeWork,
 }
 
-/// The options of `baseline`.
+/// The options of `baseline` and `queues`.
 #[derive(Args)]
 pub(crate) struct BaselineOptions {
     /// The binary to compare with, like that of the last release.

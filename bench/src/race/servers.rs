@@ -101,7 +101,8 @@ impl From<Disk> for Heat {
     }
 }
 
-fn settings(binary: &Path, directory: &Path) -> ClusterBuilder {
+/// Returns the settings that all measured nodes have.
+pub(crate) fn settings(binary: &Path, directory: &Path) -> ClusterBuilder {
     Cluster::build(directory).binary(binary).options(&["--log=warn"])
 }
 
