@@ -15,8 +15,8 @@ use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// Maximum bytes of memory for the messages in one queue. Beyond it messages are dropped, but
-/// an empty queue takes a message of any size.
+/// Maximum bytes of memory for the messages in one queue. Beyond it messages are dropped. The
+/// largest message does not count, or a round of that size would never pass on a busy link.
 pub const QUEUE_BYTES_MAX: usize = 32 << 20;
 
 /// The queues of all connected peers.
@@ -63,6 +63,8 @@ pub struct Queue {
 struct Waiting {
     messages: VecDeque<Message>,
     bytes: usize,
+    /// Bytes of the largest message.
+    largest: usize,
     has_dropped: bool,
 }
 
@@ -164,10 +166,12 @@ impl Queue {
     fn push(&self, message: Message) -> bool {
         let bytes = footprint(&message);
         let mut waiting = lock(&self.waiting);
-        if !waiting.messages.is_empty() && waiting.bytes + bytes > QUEUE_BYTES_MAX {
+        let largest = waiting.largest.max(bytes);
+        if waiting.bytes + bytes - largest > QUEUE_BYTES_MAX {
             waiting.has_dropped = true;
             return false;
         }
+        waiting.largest = largest;
         waiting.bytes += bytes;
         waiting.messages.push_back(message);
         if waiting.messages.len() == 1 {
@@ -187,6 +191,7 @@ impl Queue {
             let taken = {
                 let mut waiting = lock(&self.waiting);
                 waiting.bytes = 0;
+                waiting.largest = 0;
                 mem::take(&mut waiting.messages)
             };
             if !taken.is_empty() {
@@ -272,7 +277,7 @@ mod tests {
         outbox.send([(peer, message())]);
         let queues = outbox.open(peer);
         assert_eq!(outbox.bytes(peer), 0, "nothing is queued for an unconnected peer");
-        let fits = QUEUE_BYTES_MAX / footprint(&message());
+        let fits = QUEUE_BYTES_MAX / footprint(&message()) + 1;
         outbox.send((0..fits + 10).map(|_| (peer, message())));
         assert_eq!(lock(&queues.of(Lane::Polls).waiting).messages.len(), fits);
         assert_eq!([0, 1].map(|_| queues.of(Lane::Polls).take_has_dropped()), [true, false]);
