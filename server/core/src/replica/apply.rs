@@ -184,6 +184,8 @@ struct TombstoneChanges {
     replaced: Vec<(Dot, u32)>,
     /// Number of rows that the delta may still delete without a range tombstone.
     rows_left: usize,
+    /// Number of rows that each removal may delete even when those are used up.
+    rows_min: usize,
     /// Number of bytes that these rows may have.
     bytes_left: usize,
 }
@@ -198,7 +200,10 @@ impl TombstoneChanges {
     fn new(rows_max: usize) -> TombstoneChanges {
         let added = Vec::new();
         let replaced = Vec::new();
-        TombstoneChanges { added, replaced, rows_left: rows_max, bytes_left: REMOVAL_BYTES_MAX }
+        // An edit of a document may replace thousands of small members. A range tombstone for each
+        // would cost more than its rows, and keep the shard at its limit of them for minutes.
+        let rows_min = rows_max / 50;
+        TombstoneChanges { added, replaced, rows_left: rows_max, rows_min, bytes_left: REMOVAL_BYTES_MAX }
     }
 }
 
@@ -343,7 +348,7 @@ impl Cells<'_, '_, '_> {
         let mut changed = Vec::new();
         let mut count = 0;
         let mut bytes = 0;
-        let rows_max = self.tombstones.rows_left;
+        let rows_max = self.tombstones.rows_left.max(self.tombstones.rows_min);
         let bytes_max = self.tombstones.bytes_left;
         self.edit.count_rows()?;
         let counts = self.edit.complete_counts(self.key_ref)?;
@@ -370,7 +375,7 @@ impl Cells<'_, '_, '_> {
         })?;
         let fits = count <= rows_max && bytes <= bytes_max;
         if fits {
-            self.tombstones.rows_left -= count;
+            self.tombstones.rows_left = self.tombstones.rows_left.saturating_sub(count);
             self.tombstones.bytes_left -= bytes;
         }
         Ok(fits.then_some(changed))
