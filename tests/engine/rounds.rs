@@ -351,3 +351,13 @@ fn a_home_needs_new_promises_after_a_long_script() {
         assert_eq!(homes(lab).len(), if bug.is_some() { 2 } else { 1 });
     }
 }
+
+#[test]
+fn a_home_that_stops_during_a_long_script_commits_it_first() {
+    let lab = &mut with_home(3, None);
+    let ticket = run_long_script(lab, true);
+    lab.step(0, Input::Retire);
+    pass(lab, 1_000, &[]);
+    assert_eq!(verdict(lab, 0, ticket), Some(true));
+    assert_eq!((homes(lab).contains(&0), shown(lab, 1, "GET runs")), (false, "1".into()));
+}

@@ -47,6 +47,12 @@ impl HomeStates {
         numbers
     }
 
+    /// True if this node is a home, or is taking office.
+    pub(crate) fn has_claim(&self) -> bool {
+        let is_own = |state: &HomeState| state.is_claimed && state.other.is_none();
+        self.0.values().any(|home| is_own(&home.state.borrow()))
+    }
+
     /// Publishes a state, and logs the beginning and the end of a tenure.
     pub(super) fn set(&self, shard: ShardId, state: HomeState) {
         let KnownHome { state: known, databases, .. } = self.of(shard);

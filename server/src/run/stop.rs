@@ -73,7 +73,14 @@ pub(super) async fn stop(service: &Service, listener: Listener, reason: StopReas
             tracing::warn!("no other voter has taken over within {OFFICE_TIME_MAX:?}");
         }
     };
-    if !tokio::join!(listener.drain(drain_time), retire).0 {
+    // A long script is an open request too, and its home must still commit it.
+    let leave_queues = timeout(drain_time, async {
+        while is_planned && service.node.queue_homes.has_claim() {
+            sleep(CHECK_INTERVAL).await;
+        }
+    });
+    let (is_drained, (), left) = tokio::join!(listener.drain(drain_time), retire, leave_queues);
+    if !is_drained || left.is_err() {
         tracing::warn!("closed connections whose requests took longer than {drain_time:?}");
     }
     if is_planned && service.state.is_gateway() {
@@ -83,8 +90,7 @@ pub(super) async fn stop(service: &Service, listener: Listener, reason: StopReas
     }
 }
 
-/// Waits until another voter leads, if this node has led. Its vote may be needed for that. Also
-/// waits until it is the home of no queue database.
+/// Waits until another voter leads, if this node has led. Its vote may be needed for that.
 async fn hand_over_office(service: &Service) {
     let (membership, own) = (service.node.membership(), service.peers.own());
     let has_led = membership.coordinator() == Some(own);
@@ -95,7 +101,7 @@ async fn hand_over_office(service: &Service) {
         membership.map().is_some_and(|map| map.voters().count() > 1 && can_elect(&map))
     };
     let leads = || has_led && has_successor() && membership.coordinator().is_none_or(|leader| leader == own);
-    while leads() || !service.node.queue_homes.own().is_empty() {
+    while leads() {
         sleep(CHECK_INTERVAL).await;
     }
 }

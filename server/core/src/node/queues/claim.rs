@@ -40,6 +40,8 @@ pub(super) struct Claim {
     pub(super) room: Room,
     /// True if a holder has connected since the last request.
     pub(super) has_newcomer: bool,
+    /// True if the claim has replaced one that ran out during a long round, which it must commit.
+    pub(super) follows_long_round: bool,
     /// The last holder that was fit to take over. It may seem behind while the home leaves, because
     /// the last deltas wait for the home's disk.
     pub(super) successor: Option<NodeId>,
@@ -83,6 +85,7 @@ impl Claim {
             rooms: BTreeMap::new(),
             room: Room::Enough,
             has_newcomer: false,
+            follows_long_round: false,
             successor: None,
             until_ms: request.asked_ms + TENURE_MS,
             phase: ClaimPhase::Candidate,
@@ -228,6 +231,9 @@ impl Claim {
     pub(super) fn leave(&mut self, deltas: u64, now_ms: u64) -> bool {
         if self.phase == ClaimPhase::Serving {
             self.phase = ClaimPhase::Leaving(now_ms + TENURE_MS);
+        } else if self.follows_long_round && !self.is_leaving() {
+            // No other holder has that round yet, and its clients wait.
+            return now_ms >= self.began_ms + TENURE_MS;
         }
         let has_replies = if self.office.is_some() { !self.is_idle() } else { self.confirmed < Some(deltas) };
         !matches!(self.phase, ClaimPhase::Leaving(until_ms) if now_ms < until_ms && has_replies)

@@ -149,6 +149,7 @@ impl HomeElection {
         let request = PromiseRequest { asked_ms: now_ms, is_home: false, ..claim.request };
         *claim = Claim::new(request, claim.majority.clone());
         claim.has_newcomer = true;
+        claim.follows_long_round = true;
     }
 
     /// Takes a peer's message.
