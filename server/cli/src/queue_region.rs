@@ -19,7 +19,7 @@ pub(super) fn command() -> Command {
         .group(ArgGroup::new("place").args(["region", "auto"]))
         .arg(Arg::new("level").long("level").value_name("LEVEL").requires("place").help(level))
         .arg(switch("force").requires("place").help("Give up a lost region, and the writes that only it has"))
-        .arg(Arg::new("databases").long("databases").value_name("NUMBERS").conflicts_with("place").help(databases))
+        .arg(Arg::new("databases").long("databases").value_name("NUMBERS").conflicts_with_all(["place", "level", "force"]).help(databases))
         .after_help(
             "Examples:\n  meridian cluster queues\n  meridian cluster queues --region eu --level region_quorum\n  \
              meridian cluster queues --auto\n  meridian cluster queues --databases 0",

@@ -84,8 +84,10 @@ pub(super) fn describe(
     head += &format!("data: {}\n", view.placement);
     head.extend(strong.placements.iter().map(super::placements::lines));
     head += &strong.line();
-    if strong.queues.region.is_some() || strong.queues.changing.is_some() || !strong.queues.homes.is_empty() {
-        head += &super::queue_region::describe(&strong.queues);
+    let queues = &strong.queues;
+    let is_configured = queues.region.is_some() || queues.changing.is_some() || !queues.databases.is_empty();
+    if is_configured || !queues.homes.is_empty() {
+        head += &super::queue_region::describe(queues);
     }
     head += &super::leaders::outage_lines(&strong.leaders.outages);
     head += &version::describe(version);

@@ -83,8 +83,9 @@ impl Service {
                 .await?
             {
                 let detail = format!(
-                    "database {number} has keys, which clients would no longer see: save them with `meridian export \
-                     redis-{number}`, and delete them with FLUSHDB"
+                    "database {number} has keys, which clients would no longer see: copy them with `meridian export \
+                     redis-{number} >FILE` and `meridian import queue:{} FILE`, and delete them with FLUSHDB",
+                    aliases.resolve(number)
                 );
                 return Err(ServiceError::new(Code::MembersConflict, detail));
             }
