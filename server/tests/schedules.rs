@@ -23,7 +23,7 @@ const SIZES: Sizes = Sizes { cache_bytes: 1 << 20, memtables_bytes: 2 << 20, ren
 
 #[test]
 fn schedules_on_rocksdb_run_exactly_as_in_memory() {
-    let (schedules, jobs) = (meridian_harness::sized(100, 300), meridian_tests::seeds::cores());
+    let (schedules, jobs) = (meridian_harness::sized(160, 300), meridian_tests::seeds::cores());
     let (tally, failures) = run_many_on::<RocksDisk>(0..schedules, jobs, None, &|| ());
     println!("{tally}");
     if let Some(first) = failures.first() {

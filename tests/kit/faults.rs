@@ -284,11 +284,24 @@ impl Fault {
     }
 
     /// Returns true if the simulator notices the bug. The others need a write in the moment in
-    /// which a copy is given up, two coordinators that decide in the same epoch, or a cut while
-    /// the queues change their level. That is too rare there: tests of the engine have them.
+    /// which a copy is given up, two coordinators that decide in the same epoch, or several faults
+    /// within one change of a queue database's home. That is too rare there: tests of the engine
+    /// have them.
     pub fn is_for_simulator(self) -> bool {
-        use Bug::{FormerHolderConfirms, GrownCopyDeleted, OneMajorityInChange};
-        !matches!(self, Fault::Engine(GrownCopyDeleted | FormerHolderConfirms | OneMajorityInChange))
+        !matches!(
+            self,
+            Fault::Engine(
+                Bug::GrownCopyDeleted
+                    | Bug::FormerHolderConfirms
+                    | Bug::OneMajorityInChange
+                    | Bug::PromiseAfterStart
+                    | Bug::TermWithoutEpoch
+                    | Bug::NoOpeningRound
+                    | Bug::LostVoteAsksAtOnce
+                    | Bug::OldHomeSupported
+                    | Bug::LongRoundKeepsLease
+            )
+        )
     }
 
     /// Returns true if the schedules can notice the bug. Their disks are never full, and never fail

@@ -35,7 +35,7 @@ fn run_one(seed: u64, options: &Options) {
 #[test]
 fn two_cluster_hours_have_no_violation() {
     // The largest clusters take most of the time. The test of strong keys has them at both sizes.
-    let (seeds, nodes_max) = meridian_harness::sized((50, 5), (60, 9));
+    let (seeds, nodes_max) = meridian_harness::sized((60, 5), (60, 9));
     let figures = run_all(seeds, &Options { nodes_max, ..Options::default() });
     assert!(figures.simulated_us >= 2 * 3_600_000_000, "{figures}");
     let happened = [
@@ -149,7 +149,7 @@ fn runs_with_clients_of_redis_have_no_violation() {
 
 #[test]
 fn runs_with_clients_of_a_queue_database_have_no_violation() {
-    let figures = run_all(8, &Options { hours: 0.02, nodes_max: 5, queues: true, ..Options::default() });
+    let figures = run_all(12, &Options { hours: 0.02, nodes_max: 5, queues: true, ..Options::default() });
     assert!(figures.queue_answers > 500 && figures.queue_homes > 10, "too few events: {figures}");
     assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
     let kinds = [figures.queue_answers_in_rounds, figures.queue_reads, 10 * figures.queue_long_rounds];
@@ -160,10 +160,11 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
 #[test]
 fn planted_bugs_of_queue_databases_are_noticed() {
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && bug.is_of_queues()) {
-        let mut sound = Options { queues: true, ..storm(&[FaultKind::Crash]) };
-        // With lost messages, a second home is seldom elected before the first one has ended.
-        if bug == Fault::Engine(Bug::PromiseAfterStart) {
-            sound.without.push(FaultKind::Loss);
+        let kind = if bug == Fault::Engine(Bug::VoteNotCopied) { FaultKind::Wipe } else { FaultKind::Crash };
+        let mut sound = Options { queues: true, ..storm(&[kind]) };
+        // With lost messages, few writes follow each other within the life of a key.
+        if bug == Fault::Engine(Bug::ReadDuringRound) {
+            sound.without.extend([FaultKind::Loss, kind]);
         }
         assert_noticed(bug, &sound);
     }

@@ -75,8 +75,8 @@ impl Chain {
         self.links[last?].permanent
     }
 
-    /// Returns the last write that has run, if it follows `seen` and makes a key permanent, and that
-    /// key.
+    /// Returns the last write that has run, if it follows `seen` and makes a key permanent, and
+    /// that key.
     pub(super) fn next_permanent(&self, seen: Option<usize>) -> Option<(usize, u64)> {
         let link = self.links.last().filter(|link| link.before == seen)?;
         let key = link.permanent.filter(|key| Some(*key) != self.permanent(seen))?;

@@ -59,14 +59,10 @@ impl EraKeys {
     ) -> Result<(), String> {
         if let (RequestResult::Read(sight, _) | RequestResult::Pushed(_, _, sight), true) =
             (result, has_rounds)
+            && let Some(write) =
+                self.chain.answer(*sight, Some(home))?.iter().find(|write| self.unkept.contains(write))
         {
-            for write in self.chain.answer(*sight, Some(home))? {
-                if self.unkept.contains(&write) {
-                    return Err(format!("shows the write {write}, whose reply no holder has kept"));
-                } else if self.refuted.contains(&write) {
-                    return Err(format!("shows the write {write}, which keeps a key that has expired"));
-                }
-            }
+            return Err(format!("shows the write {write}, whose reply no holder has kept"));
         }
         match result {
             RequestResult::Read(_, Some(lost)) => Err(format!("has lost {lost}")),
@@ -83,6 +79,11 @@ impl EraKeys {
                 Err(format!("delivers the entry {} twice", id.escape_ascii()))
             }
             RequestResult::Delivered(..) => Ok(()),
+            RequestResult::Pushed(_, _, sight)
+                if sight.last().is_some_and(|it| self.refuted.contains(&it)) =>
+            {
+                Err("keeps a key that a read has seen expire".into())
+            }
             RequestResult::Pushed(task, number, _) => {
                 self.owed.insert(*task);
                 let is_new = self.numbers.insert(*number);

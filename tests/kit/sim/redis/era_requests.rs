@@ -64,7 +64,7 @@ impl Simulation {
         self.redis.homes.asked += 1;
         let task = self.redis.homes.asked;
         let keys = self.redis.homes.keys(client.era);
-        let brief = std::mem::replace(&mut keys.brief, task);
+        let brief = keys.brief;
         let lines = [
             format!("RPUSH tasks# {task}"),
             "INCR number#".into(),
@@ -78,11 +78,12 @@ impl Simulation {
             return Ok(None);
         };
         let permanent = (persists == true.into()).then_some(brief);
-        let chain = &mut self.redis.homes.keys(client.era).chain;
+        let keys = self.redis.homes.keys(client.era);
+        keys.brief = task;
         Ok(Some(RequestResult::Pushed(
             task,
             number,
-            chain.write(client.home, number_in(&before), number, permanent),
+            keys.chain.write(client.home, number_in(&before), number, permanent),
         )))
     }
 

@@ -162,9 +162,10 @@ impl Simulation {
         let (Client { at, home, era }, shard) = (client, self.queue_shard());
         let (mut held, mut kept) = (Vec::new(), Vec::new());
         let at_once = Awaited::Sync(self.machines[at].unsynced.len() + 1, None);
-        // The judges of the other requests assume that they began just now.
+        // The judges of the other requests assume that they began just now. A long script that
+        // writes nothing leaves no open round, so only the lease guards the reads after it.
         let is_long = self.redis.homes.round_time.is_some();
-        for _ in 0..if is_long { 1 } else { self.rng.redis.random_range(1..=2) } {
+        for _ in 0..self.rng.redis.random_range(if is_long { 0..=1 } else { 1..=2 }) {
             let result = if is_long { self.push_task(client)? } else { self.run_request(client)? };
             let Some(result) = result else { continue };
             let (machine, clients) = (&self.machines[at], &mut self.redis.homes);

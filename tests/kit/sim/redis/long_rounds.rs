@@ -25,10 +25,10 @@ impl Simulation {
         if machine.node.begin_round(began, shard) == RoundStart::Begun && machine.node.round_draft().is_some()
         {
             machine.paused_until_us = self.now_us + self.rng.redis.random_range(SECOND / 2..6 * SECOND);
-            self.redis
-                .homes
-                .long_rounds
-                .insert((at, machine.run), LongRound { client, began, reminded_us: self.now_us });
+            // Now and then the whole process is paused, and reminds nobody.
+            let reminded_us =
+                if self.rng.redis.random_ratio(1, 3) { machine.paused_until_us } else { self.now_us };
+            self.redis.homes.long_rounds.insert((at, machine.run), LongRound { client, began, reminded_us });
             self.trace(|_| format!("n{} begins a long round", at + 1));
         }
     }
