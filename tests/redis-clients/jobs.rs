@@ -23,10 +23,11 @@ struct Library {
     pops: bool,
 }
 
+/// Version 5.6, because a busy worker of 5.7.0 exits when its server is killed, also a real Redis.
 const CELERY: Library = Library {
     name: "Celery",
-    produce: r#""$CLIENTS/python/bin/python" celery_app.py"#,
-    work: r#""$CLIENTS/python/bin/celery" --app celery_app worker --concurrency 2 --hostname $$@test"#,
+    produce: r#""$CLIENTS/arq/bin/python" celery_app.py"#,
+    work: r#""$CLIENTS/arq/bin/celery" --app celery_app worker --concurrency 2 --hostname $$@test"#,
     pops: true,
 };
 const RQ: Library = Library {
