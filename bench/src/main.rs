@@ -9,8 +9,8 @@
 //!
 //! `ceilings` compares a node with the limits of its machine, under the same load. `peers`
 //! compares it with Redis and etcd, and `baseline` and `queues` with another binary of Meridian.
-//! `stalls` slows the disks. All five are lists of races. `transfer` measures the commands that move
-//! data in and out.
+//! `stalls` slows the disks. All five are lists of races. `transfer` measures the commands that
+//! move data in and out.
 //!
 //! The load generator often shares a machine with the nodes, so the work for each request is small.
 

@@ -53,7 +53,7 @@ pub(super) struct Disturbance {
 pub(super) fn run(directory: &Path, options: &CeilingOptions) -> Result<Vec<Disturbance>> {
     let builder =
         Cluster::build(directory).binary(Path::new(&options.bin)).regions(&["a", "b"]).redis().faults();
-    let cluster = &builder.options(&["--log=warn"]).start()?;
+    let cluster = &builder.options(&["--log=warn", "--redis-script-timeout-ms=400"]).start()?;
     let (count, value) = (options.keys, &"v".repeat(options.value_bytes));
     let mut found = Vec::new();
     let removals = [
