@@ -111,9 +111,11 @@ impl Recorder {
             let (Some(mut connection), Ok(mut client)) = (connection, Client::connect(http)) else {
                 continue;
             };
-            while !self.is_done.load(Ordering::Relaxed)
-                && self.send_some(node, &mut connection, &mut client).is_ok()
-            {}
+            while !self.is_done.load(Ordering::Relaxed) {
+                if self.send_some(node, &mut connection, &mut client).is_err() {
+                    break;
+                }
+            }
         }
     }
 

@@ -47,7 +47,9 @@ fn a_script_of_four_seconds_finishes_once_while_the_clients_of_all_nodes_wait() 
     });
     expect(&mut callers[0], &format!(r#"MGET runs count -> ["2", "{counted}"]"#));
     let logs = || cluster.nodes.iter().map(|node| node.log()).collect::<String>();
-    wait_until(|| logs().matches("has held up all other writes").count() == 2, logs);
+    let hash = callers[0].call(&["SCRIPT", "LOAD", &script]).text();
+    let line = format!(r#"has held up all other writes command="script {hash}" database=16"#);
+    wait_until(|| logs().matches(&line).count() == 2, logs);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //! error, and try again for ever, so the node tells its operator.
 
 use crate::call::Budget;
+use crate::command::Command;
 use crate::error::Error;
-use crate::job::Unit;
 use crate::reply::Reply;
 use crate::table::Action;
 use meridian_core::types::Refusal;
@@ -26,9 +26,9 @@ pub struct HeavyUnit {
 }
 
 impl HeavyUnit {
-    /// Returns the facts about a unit that has run, unless it was an ordinary one.
+    /// Returns the facts about the commands of a unit that has run, unless it was an ordinary one.
     pub(crate) fn of(
-        unit: &Unit,
+        commands: &[Command],
         budget: &Budget,
         error: Option<&Error>,
         took: Duration,
@@ -39,9 +39,9 @@ impl HeavyUnit {
         if limit.is_none() && took < LONG_TIME {
             return None;
         }
-        let writes = unit.commands().iter().filter(|command| command.spec().writes());
+        let writes = commands.iter().filter(|command| command.spec().writes());
         let named = writes.min_by_key(|command| !matches!(command.spec().action, Action::Script))?;
-        let prefix = if matches!(unit, Unit::Multi(..)) { "MULTI with " } else { "" };
+        let prefix = if commands.len() > 1 { "MULTI with " } else { "" };
         let limit = limit.map(|error| match Reply::from(error.clone()) {
             Reply::Error(text) => text,
             _ => unreachable!("the reply for an error is one"),

@@ -295,7 +295,8 @@ impl Run {
             bytes += size;
             script_time += call.script_time.taken;
             if unit.writes() && (rows >= STEP_ROWS_MAX || !script_time.is_zero() || outcome.is_err()) {
-                self.heavy.extend(HeavyUnit::of(unit, &call.budget, outcome.as_ref().err(), began.elapsed()));
+                let error = outcome.as_ref().err();
+                self.heavy.extend(HeavyUnit::of(unit.commands(), &call.budget, error, began.elapsed()));
             }
             match outcome {
                 _ if longer.is_some() && call.budget.is_exceeded => self.decided = longer,

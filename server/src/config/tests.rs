@@ -113,7 +113,7 @@ fn the_expiry_grace_is_a_time_with_a_unit() {
 #[test]
 fn a_script_gets_at_most_a_minute() {
     assert_eq!(config(&["--redis-script-timeout-ms=2000"], &[]).redis_script_timeout.as_secs(), 2);
-    for wrong in ["60001", "0", "3s"] {
+    for wrong in ["60001", "0", "61s"] {
         let words = error(&["--redis-script-timeout-ms", wrong], &[]);
         assert!(words.contains("--redis-script-timeout-ms") && words.contains("60000"), "{words}");
     }

@@ -78,9 +78,6 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 const REDIAL_MS: Range<u64> = 250..500;
 /// Time between calls of the driver to look at the clock.
 const TICK: Duration = Duration::from_millis(100);
-/// Maximum bytes of messages that the driver has not decided about. At the limit nothing more is
-/// read from peers.
-const RECEIVED_BYTES_MAX: usize = 32 << 20;
 /// Maximum time to tell the peers that the node stops. Those that do not get it notice the silence.
 const STOP_TIME_MAX: Duration = Duration::from_millis(500);
 
@@ -164,7 +161,7 @@ pub fn start(
         cuts,
         table: Mutex::new(PeerTable::new(members)),
         inputs,
-        memory: Arc::new(Semaphore::new(RECEIVED_BYTES_MAX)),
+        memory: Arc::new(Semaphore::new(streams::messages::RECEIVED_BYTES_MAX)),
         is_incomplete: AtomicBool::new(config.is_incomplete),
         is_filling: AtomicBool::new(true),
         has_met_untagged: AtomicBool::new(false),

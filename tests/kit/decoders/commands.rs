@@ -7,7 +7,7 @@
 use super::Target;
 use crate::lab::{Lab, Nobody, SHARD};
 use meridian_core::base::name::DATABASES;
-use meridian_core::node::{Input, Now, Output};
+use meridian_core::node::{Input, Now, Output, RoundStart};
 use meridian_redis::codec::{Parser, REQUEST_BYTES_MAX};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Next, Run, Unit};
@@ -131,12 +131,18 @@ fn run(lab: &mut Lab, at: usize, command: &Command) -> Reply {
             return Reply::error(refusal.to_string());
         }
         let (now, member) = (Now { mono_ms: lab.now_ms, wall_ms: lab.now_ms }, &mut lab.members[at]);
+        let is_in_round =
+            command.queue().is_some() && member.node.begin_round(now, SHARD) == RoundStart::Begun;
         let stepped = member.node.transaction(now, &member.disk, |transaction| {
             run.rehearse(transaction, &Nobody, false);
             run.step(transaction, &Nobody)
         });
         stepped.expect("the disk works");
+        let has_open_round = is_in_round && member.node.end_round(now, Vec::new()).is_some();
         lab.step(at, Input::Round);
+        if has_open_round {
+            lab.exchange_all();
+        }
     }
     let reply = run.replies.pop().expect("a command has a reply");
     if command.may_block() {

@@ -119,7 +119,7 @@ pub struct Context {
     /// The deltas that the client has seen.
     pub seen: Seen,
     /// The counter's slots as they were read, ascending. For a document, see
-    /// [`Context::note_summands`]. Empty for other types.
+    /// `Context::note_summands`. Empty for other types.
     pub slots: Vec<SlotSeen>,
 }
 

@@ -148,7 +148,7 @@ fn a_script_cannot_catch_a_limit() {
         "cjson.decode('[' .. ('{},'):rep(4e6) .. '1]')",
         "redis.call('stop')",
         "redis.pcall('stop')",
-        "redis.pcall(('a'):rep(17e6))",
+        "(function(s) redis.pcall(s, s, s, s, s) end)(('a'):rep(14e6))",
         "('a'):rep(1e6):find(('a'):rep(1e5) .. 'b', 1, true)",
     ] {
         for form in ["pcall(F)", "xpcall(F, function() return 1 end)", "pcall(pcall, F)"] {

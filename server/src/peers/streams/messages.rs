@@ -4,7 +4,6 @@
 
 use super::topics;
 use crate::node::outbox::{Lane, Queues};
-use crate::peers::RECEIVED_BYTES_MAX;
 use crate::peers::quic::compression::{Compressor, Decompressor};
 use crate::peers::quic::frame::{self, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::peers::table::hello::{CloseReason, PROTOCOL_PREVIOUS, protocol_min};
@@ -26,6 +25,9 @@ use tokio::task::JoinSet;
 pub(in crate::peers) const PLAIN: u8 = 1;
 /// The first byte of a compressed stream of messages.
 pub(in crate::peers) const COMPRESSED: u8 = 3;
+/// Maximum bytes of messages that the driver has not decided about. At the limit nothing more is
+/// read from peers.
+pub(in crate::peers) const RECEIVED_BYTES_MAX: usize = 32 << 20;
 /// Approximate bytes of frames that are written together.
 const WRITE_BYTES: usize = 64 << 10;
 /// Bytes of the buffer for frames that stay allocated after a long message.

@@ -198,7 +198,11 @@ impl Service {
                 self.peers.doubt_homes();
                 return Err(ServiceError::new(Code::NotReady, "the nodes do not agree on the home yet"));
             }
-            if !duties.is_taking_over && !self.holds_for_deputy(job) {
+            // A node with room on its disk is about to take over from this one.
+            let holds_for_deputy = !self.node.has_room()
+                && clock::mono_ms() < self.homes.holds_until_ms.load(Ordering::Relaxed)
+                && job.units.iter().any(Unit::writes);
+            if !duties.is_taking_over && !holds_for_deputy {
                 // A store would make all threads share a cache line that changes.
                 if !self.homes.has_served.load(Ordering::Relaxed) {
                     self.homes.has_served.store(true, Ordering::Relaxed);
@@ -208,13 +212,6 @@ impl Service {
             drop(duties);
             Box::pin(sleep(TAKEOVER_CHECK_INTERVAL)).await;
         }
-    }
-
-    /// True if a job writes, and a node with room on its disk is about to take over from this one.
-    fn holds_for_deputy(&self, job: &Job) -> bool {
-        !self.node.has_room()
-            && clock::mono_ms() < self.homes.holds_until_ms.load(Ordering::Relaxed)
-            && job.units.iter().any(Unit::writes)
     }
 
     /// Does a step of a run on the newest snapshot.
