@@ -361,3 +361,32 @@ fn a_home_that_stops_during_a_long_script_commits_it_first() {
     assert_eq!(verdict(lab, 0, ticket), Some(true));
     assert_eq!((homes(lab).contains(&0), shown(lab, 1, "GET runs")), (false, "1".into()));
 }
+
+/// The rounds of `propose` name the job 1.
+#[test]
+fn the_next_home_runs_a_job_again_only_if_it_knows_that_no_round_has_it() {
+    for (voters, bug, is_new) in [
+        (&[][..], None, [true, true]),
+        (&[1], None, [false, true]),
+        // The next home gets this round only when it is closed, and has lost its names.
+        (&[2], None, [false, false]),
+        (&[2], Some(Bug::MissedRoundIgnored), [true, true]),
+    ] {
+        let lab = &mut with_home(3, bug);
+        pass(lab, 100, &[]);
+        let sent_ms = lab.now_ms;
+        let ticket = propose(lab, 0, "RPUSH l a").1;
+        assert!(voters.iter().all(|voter| vote(lab, *voter, ticket)));
+        if voters == [2] {
+            lab.carry(0, 2);
+        }
+        (0..3).for_each(|at| drop(lab.take_messages(at)));
+        pass(lab, 4_000, &[0]);
+        assert_eq!(homes(lab), [1]);
+        assert_eq!(shown(lab, 1, "LLEN l"), voters.len().to_string());
+        let (now, node) = (now(lab), &mut lab.members[1].node);
+        assert_eq!(node.begin_round(now, SHARD), RoundStart::Begun);
+        assert_eq!([1, 2].map(|name| node.is_new_job(SHARD, name, Some(sent_ms))), is_new, "{voters:?}");
+        assert!(!node.is_new_job(SHARD, 2, Some(0)), "the node has not seen the rounds before its start");
+    }
+}

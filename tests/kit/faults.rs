@@ -24,7 +24,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 126] = [
+pub const FAULTS: [(&str, Fault); 127] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -124,6 +124,7 @@ pub const FAULTS: [(&str, Fault); 126] = [
     ("open-round-unread", Fault::Engine(Bug::OpenRoundUnread)),
     ("old-home-supported", Fault::Engine(Bug::OldHomeSupported)),
     ("long-round-keeps-lease", Fault::Engine(Bug::LongRoundKeepsLease)),
+    ("missed-round-ignored", Fault::Engine(Bug::MissedRoundIgnored)),
     ("clocks-apart", Fault::ClocksApart),
     ("sale-checks-value", Fault::Engine(Bug::SaleChecksValue)),
     ("delete-without-rights", Fault::Engine(Bug::DeleteWithoutRights)),
@@ -233,6 +234,7 @@ impl Fault {
                     | Bug::OpenRoundUnread
                     | Bug::OldHomeSupported
                     | Bug::LongRoundKeepsLease
+                    | Bug::MissedRoundIgnored
             ) | Fault::ClocksApart
         )
     }

@@ -154,6 +154,7 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
     assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
     let kinds = [figures.queue_answers_in_rounds, figures.queue_reads, 10 * figures.queue_long_rounds];
     assert!(kinds.iter().all(|count| *count > 50), "too few rounds or reads: {figures}");
+    assert!(figures.queue_repeats > 10, "too few lost pushes that may run again: {figures}");
     assert!(figures.queue_answers_excused * 50 < figures.queue_answers, "too many excuses: {figures}");
 }
 
@@ -162,9 +163,11 @@ fn planted_bugs_of_queue_databases_are_noticed() {
     for (_, bug) in FAULTS.into_iter().filter(|(_, bug)| bug.is_for_simulator() && bug.is_of_queues()) {
         let kind = if bug == Fault::Engine(Bug::VoteNotCopied) { FaultKind::Wipe } else { FaultKind::Crash };
         let mut sound = Options { queues: true, ..storm(&[kind]) };
-        // With lost messages, few writes follow each other within the life of a key.
-        if bug == Fault::Engine(Bug::ReadDuringRound) {
-            sound.without.extend([FaultKind::Loss, kind]);
+        // These need writes that follow each other closely, which lost messages prevent.
+        match bug {
+            Fault::Engine(Bug::ReadDuringRound) => sound.without.extend([FaultKind::Loss, kind]),
+            Fault::Engine(Bug::MissedRoundIgnored) => sound.without.push(FaultKind::Loss),
+            _ => {}
         }
         assert_noticed(bug, &sound);
     }

@@ -445,3 +445,26 @@ fn a_reply_and_a_message_wait_for_their_round_and_the_reply_outlives_a_cut() {
     let got = connections[at].receive().is_ok_and(|reply| reply.to_string() == r#""b""#);
     repeat_until(&mut connect(&cluster)[at], "LLEN jobs", if got { "0" } else { "1" });
 }
+
+#[test]
+fn the_writes_of_clients_at_other_nodes_count_once_and_are_answered_when_the_home_is_killed() {
+    let scratch = Scratch::new("queue-repeated");
+    let mut cluster = start(&scratch, &REGIONS);
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    repeat_until(&mut connections[0], "EXISTS count", "0");
+    let (at, began) = (home(&cluster), Instant::now());
+    // The next home must have followed the rounds for longer than a call can be under way.
+    let mut count = 0;
+    while began.elapsed().as_secs() < 4 {
+        count += 1;
+        expect(&mut connections[at], &format!("INCR count -> {count}"));
+    }
+    cluster.nodes[at].freeze().unwrap();
+    let others = [1, 2].map(|step| (at + step) % 3);
+    others.iter().for_each(|other| connections[*other].send(&encode(&["INCR", "count"])).unwrap());
+    cluster.nodes[at].kill().unwrap();
+    let mut replies = others.map(|other| connections[other].receive().unwrap());
+    replies.sort();
+    assert_eq!(replies, [1, 2].map(|step| Frame::Integer(count + step)));
+}

@@ -192,6 +192,8 @@ pub struct Run {
     pub round_time: Option<ClusterTime>,
     /// The name under which the holders keep the replies, and the function that encodes them.
     pub kept_as: Option<(u64, EncodeReplies)>,
+    /// For a job that is sent again: a time before its first attempt, in monotonic milliseconds.
+    pub first_sent_ms: Option<u64>,
     /// The channel and the payload of each message that is published when its round is committed.
     pub messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// The writes that have run. Memory is freed faster by the thread that has allocated it.
@@ -224,6 +226,7 @@ impl Run {
             is_in_rounds: false,
             round_time: None,
             kept_as: None,
+            first_sent_ms: None,
             messages: Vec::new(),
             spent,
             reply_bytes: 0,
@@ -317,6 +320,11 @@ impl Run {
             self.written = Vec::from_iter(self.written.drain(..).collect::<BTreeMap<_, _>>());
         }
         bytes
+    }
+
+    /// True if a unit has run, or has written a part.
+    pub fn has_begun(&self) -> bool {
+        !self.replies.is_empty() || !self.written.is_empty()
     }
 
     /// Returns the approximate memory of the replies.

@@ -297,6 +297,8 @@ impl Committer {
                 self.destinations.outbox.set_claimed(shard, state.is_claimed);
                 self.metrics.queue_homes.set(self.queue_homes.own().len() as f64);
             }
+            // The round has only the name of this job. A later one may bring the reply.
+            Output::KeptReply(reply) if reply.bytes.is_empty() => {}
             Output::KeptReply(reply) => self.popped.keep(reply.id, reply.bytes, clock::mono_ms()),
             Output::Published(publication) => self.channels.deliver(&publication),
             Output::PublicationDropped(lost) => self.channels.close_missed(Some(&lost.channel), u64::MAX),

@@ -1,4 +1,5 @@
-//! The replies to pops and scripts, which a home and the holders of its rounds keep for a while.
+//! The replies that a home keeps for a while: to pops and scripts, and at each holder of a queue
+//! database to all writes.
 //!
 //! Such a reply may have the only copy of its element. If the home or its link fails while the
 //! reply is under way, the client's node asks for it again.

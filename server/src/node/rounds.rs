@@ -105,7 +105,7 @@ impl QueueCalls {
                 RoundStart::NoHome => calls.waiting.drain(..).for_each(|item| refuse(item, ready)),
                 RoundStart::Begun => {
                     self.long_steps.set_round(node.round_draft().map(|it| it.reminder.clone()), now.mono_ms);
-                    let early = calls.run_round(node, now, disk, channels);
+                    let early = calls.run_round(node, *shard, now, disk, channels);
                     self.long_steps.set_round(None, now.mono_ms);
                     release(early?, node, clock::now(), channels, ready);
                 }
@@ -122,6 +122,7 @@ impl ShardCalls {
     fn run_round(
         &mut self,
         node: &mut Node,
+        shard: ShardId,
         now: Now,
         disk: &dyn Disk,
         channels: &Channels,
@@ -140,6 +141,8 @@ impl ShardCalls {
             let (input, reply) = match item {
                 // Its client has been told that the outcome is unknown, and may have gone on.
                 QueueItem::Job(_, reply) if reply.is_abandoned() => continue,
+                // Without a reply, its sender looks for the one that the holders keep.
+                QueueItem::Job(run, _) if may_have_run(&run, node, shard, &held) => continue,
                 QueueItem::Job(mut run, reply) => {
                     node.transaction(now, disk, |it| run.step(it, channels))?;
                     // The rest of a pipeline would otherwise wait a round trip for each step.
@@ -171,15 +174,23 @@ impl ShardCalls {
     }
 }
 
-/// Returns the replies that other holders keep: those of the runs that end with this round.
+/// True if another attempt of a job may have taken effect. `held` has the jobs of this round.
+fn may_have_run(run: &Run, node: &Node, shard: ShardId, held: &Replies) -> bool {
+    let Some((name, _)) = run.kept_as.filter(|_| !run.has_begun()) else { return false };
+    let is_same = |other: &Run| other.kept_as.is_some_and(|(id, _)| id == name);
+    !node.is_new_job(shard, name, run.first_sent_ms) || held.jobs.iter().any(|(_, other)| is_same(other))
+}
+
+/// Returns the names of the jobs in a round, with the replies of those that end in it.
 fn kept_replies<'a>(runs: impl Iterator<Item = &'a Run>) -> Vec<KeptReply> {
-    let mut bytes = 0;
+    let mut total = 0;
     let mut kept = Vec::new();
-    for run in runs.filter(|run| run.next() == Next::End && !run.written.is_empty()) {
-        if let Some((id, encode)) = run.kept_as.filter(|_| bytes + run.reply_bytes() <= KEPT_BYTES_MAX) {
-            bytes += run.reply_bytes();
-            kept.push(KeptReply { id, bytes: encode(run) });
-        }
+    for run in runs.filter(|run| run.has_begun()) {
+        let Some((id, encode)) = run.kept_as else { continue };
+        let fits = run.next() == Next::End && total + run.reply_bytes() <= KEPT_BYTES_MAX;
+        let bytes = if fits { encode(run) } else { Vec::new() };
+        total += bytes.len();
+        kept.push(KeptReply { id, bytes });
     }
     kept
 }

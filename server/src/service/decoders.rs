@@ -10,7 +10,7 @@ use super::reply::{
 };
 use super::request::{
     AwaitCall, BatchCall, BucketsCall, CallOptions, HomeCall, JobCall, ListCall, PopId, ReadCall,
-    ReplicasCall, Since, StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
+    RepeatedCall, ReplicasCall, Since, StaleCall, StrongWatchCall, TIMEOUT, WatchCall, WriteCall,
 };
 use crate::decoder::Decoder;
 use crate::node::published::SessionToken;
@@ -150,6 +150,7 @@ fn calls() -> Vec<Vec<u8>> {
         PeerCall::Job(JobCall { job: job(), rivals: vec![NodeId(7)] }),
         PeerCall::HomeJob(HomeCall { pop: Some(PopId(7)), ..HomeCall::new(job(), true) }),
         PeerCall::Popped(PopId(7)),
+        PeerCall::Repeated(RepeatedCall { call: HomeCall::new(job(), true), age_ms: 3_000 }),
         PeerCall::Bundle(vec![encode(&HomeCall::new(job(), false))]),
         PeerCall::Replicas(ReplicasCall {
             shards: vec![(ShardId(3), vec![Dot::new(OriginId(7), 1)])],

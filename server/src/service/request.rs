@@ -344,8 +344,15 @@ pub(crate) struct HomeCall {
     pub(crate) job: Job,
     /// True if a receiver that knows another home sends the job there.
     pub(crate) may_pass_on: bool,
-    /// The name under which the receiver keeps the reply, if the job may pop or move elements.
+    /// The name under which the receiver keeps the reply, if the sender may ask for it again.
     pub(crate) pop: Option<PopId>,
+}
+
+/// A job for a queue database whose first attempt has no known outcome. It has that attempt's name.
+pub(crate) struct RepeatedCall {
+    pub(crate) call: HomeCall,
+    /// The time since the first attempt, in milliseconds.
+    pub(crate) age_ms: u64,
 }
 
 /// The random name of one attempt of a job.
@@ -363,7 +370,12 @@ impl PopId {
     /// Draws the name of an attempt, if the job may pop or move elements.
     pub(super) fn of(job: &Job) -> Option<PopId> {
         let pops = job.units.iter().flat_map(Unit::commands).any(|command| command.spec().has(Flag::Takes));
-        pops.then(|| PopId(RandomState::new().hash_one(())))
+        pops.then(PopId::draw)
+    }
+
+    /// Draws a name.
+    pub(super) fn draw() -> PopId {
+        PopId(RandomState::new().hash_one(()))
     }
 }
 

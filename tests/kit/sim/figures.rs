@@ -67,6 +67,8 @@ pub struct Figures {
     pub queue_reads: u64,
     /// Rounds whose script took seconds.
     pub queue_long_rounds: u64,
+    /// Times at which a home would have run a lost push again.
+    pub queue_repeats: u64,
     /// Batches with rows of a placement.
     pub placed_batches: u64,
     /// Batches of nodes outside of it.
@@ -182,6 +184,7 @@ impl Figures {
         self.queue_answers_excused += other.queue_answers_excused;
         self.queue_reads += other.queue_reads;
         self.queue_long_rounds += other.queue_long_rounds;
+        self.queue_repeats += other.queue_repeats;
         self.placed_batches += other.placed_batches;
         self.outside_batches += other.outside_batches;
         self.region_changes += other.region_changes;
@@ -270,14 +273,15 @@ impl fmt::Display for Figures {
         )?;
         write!(
             f,
-            "queue database: {} answers ({} excused), {} in rounds, {} in a region, {} homes, {} reads at quorum, {} long rounds; ",
+            "queue database: {} answers ({} excused), {} in rounds, {} in a region, {} homes, {} reads at quorum, {} long rounds, {} repeats; ",
             self.queue_answers,
             self.queue_answers_excused,
             self.queue_answers_in_rounds,
             self.queue_answers_in_region,
             self.queue_homes,
             self.queue_reads,
-            self.queue_long_rounds
+            self.queue_long_rounds,
+            self.queue_repeats
         )?;
         write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
         write!(f, "{} edits of documents, ", self.document_edits)?;

@@ -205,6 +205,8 @@ pub enum Bug {
     OldHomeSupported,
     /// Queue databases: after a long script, the home goes on without new promises.
     LongRoundKeepsLease,
+    /// Queue databases: a home runs a job again although it has missed a round.
+    MissedRoundIgnored,
     /// Bounded counters: a decrement needs only a value that is high enough.
     SaleChecksValue,
     /// Bounded counters: a deletion does not fetch the rights of other nodes.

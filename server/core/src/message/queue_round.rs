@@ -39,16 +39,16 @@ pub struct QueueRound {
     pub base: VersionVector,
     /// The deltas of the round. Once they are applied, they are part of `base` instead.
     pub deltas: Vec<Arc<Delta>>,
-    /// The replies that hand out elements.
+    /// The names and the replies of its jobs.
     pub replies: Vec<KeptReply>,
 }
 
-/// A reply that has the only copy of an element. Core does not read it.
+/// The reply to a job of a round. It may have the only copy of an element. Core does not read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptReply {
     /// The name under which the client's node asks for it.
     pub id: u64,
-    /// The reply.
+    /// The reply; empty if it is too large, or if the job goes on in the next round.
     pub bytes: Vec<u8>,
 }
 

@@ -12,8 +12,8 @@ use crate::service::reply::{
 };
 use crate::service::request::{
     AwaitCall, BatchCall, BucketsCall, CallOptions, Consistency, HomeCall, JobCall, LIMIT_MAX, ListCall,
-    PopId, ReadCall, ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX, WantsValue,
-    WatchCall, WriteCall,
+    PopId, ReadCall, RepeatedCall, ReplicasCall, ShardSet, Since, StaleCall, StrongWatchCall, TIMEOUT_MAX,
+    WantsValue, WatchCall, WriteCall,
 };
 use crate::token::FeedCursor;
 use meridian_api::session::Session;
@@ -73,6 +73,8 @@ pub(in crate::service) enum PeerCall {
     HomeBatch(BatchCall),
     /// The answer is the reply to an earlier [`HomeCall`], once more.
     Popped(PopId),
+    /// Nodes know it since format 11.
+    Repeated(RepeatedCall),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -88,6 +90,7 @@ wire_structs! {
     WatchCall { selection, since };
     JobCall { job, rivals };
     HomeCall { job, may_pass_on, pop };
+    RepeatedCall { call, age_ms };
     AwaitCall { bucket, keys, since_ms };
     ReplicasCall { shards, wanted, timeout };
     StrongWatchCall { selection, current, after };
@@ -106,7 +109,7 @@ wire_enums! {
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
         15 HomeJob(call), 16 Bundle(calls), 17 Await(call), 18 HomeWrite(call), 19 HomeBatch(call),
-        20 Popped(id)
+        20 Popped(id), 21 Repeated(call)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }

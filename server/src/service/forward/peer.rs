@@ -86,7 +86,9 @@ async fn answer_bundle(service: &Service, stream: &mut CallStream, jobs: Vec<Vec
     let run = async |position: u8, job: Vec<u8>| {
         let mut memory = Reservation::default();
         let frame = match decode_frame(job).await {
-            Some(call) => encode_job(service, service.run_as_home(call, &mut memory).await, memory).await,
+            Some(call) => {
+                encode_job(service, service.run_as_home(call, None, &mut memory).await, memory).await
+            }
             None => Err(unread()),
         };
         (position, frame.unwrap_or_else(refusal))
@@ -141,7 +143,11 @@ async fn answer(
             encode_job(service, service.run_for_peer(call, &mut memory).await, memory).await
         }
         PeerCall::HomeJob(call) => {
-            encode_job(service, service.run_as_home(call, &mut memory).await, memory).await
+            encode_job(service, service.run_as_home(call, None, &mut memory).await, memory).await
+        }
+        PeerCall::Repeated(repeated) => {
+            let ran = service.run_as_home(repeated.call, Some(repeated.age_ms), &mut memory).await;
+            encode_job(service, ran, memory).await
         }
         PeerCall::Popped(id) => encode_job(service, service.popped_reply(id), memory).await,
         PeerCall::Bundle(_) => Err(unread()),

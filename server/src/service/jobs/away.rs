@@ -13,7 +13,7 @@ use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::{Attempt, call_frame};
 use crate::service::forward::wire::{self, Wire};
 use crate::service::reply::JobReply;
-use crate::service::request::{CallOptions, HomeCall, JobCall, PopId};
+use crate::service::request::{CallOptions, HomeCall, JobCall, PopId, RepeatedCall};
 use crate::service::state::Service;
 use crate::service::waiting_jobs::Relayed;
 use futures_util::future::try_join_all;
@@ -79,14 +79,16 @@ impl Service {
         Ok(replies)
     }
 
-    /// Runs the job of another node if this node is its home, or passes it on to the home.
+    /// Runs the job of another node if this node is its home, or passes it on to the home. A job
+    /// that is sent again has the `age_ms` of its first attempt.
     pub(in crate::service) async fn run_as_home(
         &self,
         call: HomeCall,
+        age_ms: Option<u64>,
         memory: &mut Reservation,
     ) -> Result<JobReply, ServiceError> {
         let pop = call.pop;
-        let reply = self.run_or_pass_on(call, memory).await?;
+        let reply = self.run_or_pass_on(call, age_ms, memory).await?;
         if let Some(PopId(id)) = pop {
             self.node.popped.keep(id, wire::encode(&reply), clock::mono_ms());
         }
@@ -103,12 +105,13 @@ impl Service {
     async fn run_or_pass_on(
         &self,
         HomeCall { mut job, may_pass_on, pop }: HomeCall,
+        age_ms: Option<u64>,
         memory: &mut Reservation,
     ) -> Result<JobReply, ServiceError> {
         let routes = self.homes.routes.load_full();
         if let Some(database) = job.units.front().and_then(Unit::queue) {
             let is_abandoned = &AtomicBool::new(false);
-            let search = HomeSearch::new(self, database, is_abandoned);
+            let search = HomeSearch::new(self, database, is_abandoned).with_age(age_ms);
             return Box::pin(search.run_as_holder(&mut job, (may_pass_on, pop), memory)).await;
         }
         match routes.of(first_shard(&job)).first() {
@@ -270,7 +273,9 @@ impl Service {
         {
             answer = Box::pin(self.fetch_popped(home, id)).await.or(answer);
         }
-        if let PeerCall::Job(JobCall { job: sent, .. }) | PeerCall::HomeJob(HomeCall { job: sent, .. }) = call
+        if let PeerCall::Job(JobCall { job: sent, .. })
+        | PeerCall::HomeJob(HomeCall { job: sent, .. })
+        | PeerCall::Repeated(RepeatedCall { call: HomeCall { job: sent, .. }, .. }) = call
         {
             job.units = sent.units;
         }

@@ -91,13 +91,14 @@ impl Service {
     pub(super) async fn run_in_queue(
         &self,
         job: &mut Job,
-        (tenure, pop): (OwnTenure, Option<PopId>),
+        (tenure, pop, first_sent_ms): (OwnTenure, Option<PopId>, Option<u64>),
         memory: &mut Reservation,
     ) -> Result<Attempted, ServiceError> {
         // Reads can run again at the next home.
         let reads = (!job.units.iter().any(Unit::writes)).then(|| job.units.clone());
         let prepare = |run: &mut Run| {
             run.is_in_rounds = tenure.has_rounds;
+            run.first_sent_ms = first_sent_ms;
             run.kept_as = pop.map(|PopId(id)| (id, encode_replies as EncodeReplies));
         };
         let ran = match self.run_units(job, prepare, memory).await {

@@ -1,17 +1,22 @@
 //! Sending a job to the home of its queue database.
+//!
+//! If the home or its link fails, the client's node looks for the reply among the holders. If they
+//! have none, it sends the job once more under the same name. A home runs that only if it knows
+//! that no round has the first attempt. So most clients notice a fail-over only as a pause.
 
 use super::here::Attempted;
 use super::memory::wait_for_memory;
 use super::refused::{fail_units, must_return};
 use super::written::WrittenShards;
 use crate::net::pool::Reservation;
+use crate::node::clock;
 use crate::node::popped::KEPT_MS;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
 use crate::service::forward::remote::call_frame;
 use crate::service::queues::{QueueHome, ends_search};
 use crate::service::reply::JobReply;
-use crate::service::request::{CallOptions, HomeCall, PopId};
+use crate::service::request::{CallOptions, HomeCall, PopId, RepeatedCall};
 use crate::service::state::Service;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -22,14 +27,17 @@ use meridian_core::types::Refusal;
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
+use meridian_redis::table::Action;
 use meridian_redis::terms::Terms;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// Time after which a holder that finds no home also asks the other holders. They may reach more.
 const ALONE_TIME: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+/// Maximum time that a call is under way, in milliseconds. A connection ends if it takes longer.
+const TRANSIT_MS_MAX: u64 = 3_000;
 
 /// The search for the home of a queue database, for one job.
 pub(super) struct HomeSearch<'a> {
@@ -41,12 +49,28 @@ pub(super) struct HomeSearch<'a> {
     attempts: usize,
     /// True once the client needs the job no more. It is then given to no home.
     is_abandoned: &'a AtomicBool,
+    /// For a job that is sent again: a time before its first attempt, in monotonic milliseconds.
+    first_sent_ms: Option<u64>,
 }
 
 impl<'a> HomeSearch<'a> {
     pub(super) fn new(service: &'a Service, database: u8, is_abandoned: &'a AtomicBool) -> Self {
         let shard = service.shards.shard_of_queue(&Bucket::of_database(database));
-        HomeSearch { service, database, shard, began: Instant::now(), attempts: 0, is_abandoned }
+        HomeSearch {
+            service,
+            database,
+            shard,
+            began: Instant::now(),
+            attempts: 0,
+            is_abandoned,
+            first_sent_ms: None,
+        }
+    }
+
+    /// Takes the age of the first attempt, if a peer sends its job again.
+    pub(super) fn with_age(self, age_ms: Option<u64>) -> Self {
+        let sent_ms = |age_ms| clock::mono_ms().saturating_sub(age_ms).saturating_sub(TRANSIT_MS_MAX);
+        HomeSearch { first_sent_ms: age_ms.map(sent_ms), ..self }
     }
 
     /// Does the work of [`Service::run_job`] for the units of the database.
@@ -59,16 +83,7 @@ impl<'a> HomeSearch<'a> {
         // The replies from the first unit on that has failed.
         let mut answered: Vec<Reply> = Vec::new();
         loop {
-            let (pop, count) = (PopId::of(job), job.units.len());
-            let mut ran = self.attempt(job, pop, memory).await;
-            if let Some(id) = pop.filter(|_| ran.as_ref().is_err_and(is_unknown))
-                && let Ok(Some(reply)) = timeout(Duration::from_millis(KEPT_MS), Box::pin(self.fetch(id))).await
-                // A job that has run at this node is used up, so the reply must be for all of it.
-                && (reply.replies.len() == count || job.units.len() > reply.replies.len())
-            {
-                job.units.drain(..reply.replies.len().min(job.units.len()));
-                ran = Ok(reply);
-            }
+            let ran = self.run_once(job, memory).await;
             match ran {
                 Ok(JobReply { replies, written: deltas }) => {
                     written.add(deltas);
@@ -78,10 +93,7 @@ impl<'a> HomeSearch<'a> {
                     answered.extend(replies);
                 }
                 Err(error) if is_unknown(&error) => return Err(error),
-                Err(error)
-                    if ends_search(self.service, self.shard, self.began, &error)
-                        || self.is_abandoned.load(Ordering::Relaxed) =>
-                {
+                Err(error) if self.is_over(&error) => {
                     let is_of_home = error.problem.code == Code::NotReady;
                     let refusal = if is_of_home { ServiceError::from(Refusal::NoHome) } else { error };
                     answered.extend(fail_units(job, &refusal));
@@ -91,6 +103,66 @@ impl<'a> HomeSearch<'a> {
             if must_return(job, &answered) {
                 return Ok(answered);
             }
+        }
+    }
+
+    /// Makes one attempt. If its outcome is unknown, tries to find that out.
+    async fn run_once(&self, job: &mut Job, memory: &mut Reservation) -> Result<JobReply, ServiceError> {
+        let has_rounds = self.service.node.membership().version().has_format(11);
+        let (pop, count, sent_ms) = (PopId::of(job), job.units.len(), clock::mono_ms());
+        let name = pop.or_else(|| (has_rounds && job.units.iter().any(Unit::writes)).then(PopId::draw));
+        let ran = self.attempt(job, name, memory).await;
+        // A job that has run at this node is used up. Its client waits on only for an element.
+        let is_whole = job.units.len() == count;
+        let is_open = ran.as_ref().is_err_and(is_unknown) && has_rounds && (is_whole || pop.is_some());
+        let Some(name) = name.filter(|_| is_open) else { return ran };
+        let deadline = Instant::now() + Duration::from_millis(KEPT_MS);
+        let mut kept = timeout_at(deadline, Box::pin(self.fetch(name))).await;
+        if matches!(kept, Ok(None)) && is_whole && !may_publish(job) {
+            match Box::pin(self.repeat(job, name, sent_ms, memory)).await {
+                Ok(reply) => return Ok(reply),
+                Err(_) => kept = timeout_at(deadline, Box::pin(self.fetch(name))).await,
+            }
+        }
+        match kept {
+            // The reply must be for all of a job that is used up.
+            Ok(Some(reply)) if reply.replies.len() == count || job.units.len() == count => {
+                job.units.drain(..reply.replies.len().min(job.units.len()));
+                Ok(reply)
+            }
+            _ => ran,
+        }
+    }
+
+    /// Sends a job again. After an error, its outcome is as unknown as before.
+    async fn repeat(
+        &self,
+        job: &mut Job,
+        name: PopId,
+        sent_ms: u64,
+        memory: &mut Reservation,
+    ) -> Result<JobReply, ServiceError> {
+        let mut search = HomeSearch::new(self.service, self.database, self.is_abandoned);
+        search.first_sent_ms = Some(sent_ms);
+        loop {
+            match search.attempt(job, Some(name), memory).await {
+                Err(error) if !is_unknown(&error) && !search.is_over(&error) => search.pause().await,
+                ran => return ran,
+            }
+        }
+    }
+
+    /// True if no further attempt follows a refusal.
+    fn is_over(&self, refusal: &ServiceError) -> bool {
+        ends_search(self.service, self.shard, self.began, refusal)
+            || self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    /// Returns the call with which a job goes to a peer.
+    fn call(&self, call: HomeCall) -> PeerCall {
+        match self.first_sent_ms {
+            Some(sent_ms) => PeerCall::Repeated(RepeatedCall { call, age_ms: clock::mono_ms() - sent_ms }),
+            None => PeerCall::HomeJob(call),
         }
     }
 
@@ -114,7 +186,7 @@ impl<'a> HomeSearch<'a> {
                 _ if self.is_abandoned.load(Ordering::Relaxed) => return Err(Refusal::NoHome.into()),
                 QueueHome::Here(tenure) => {
                     service.check_ready()?;
-                    match service.run_in_queue(job, (tenure, pop), memory).await? {
+                    match service.run_in_queue(job, (tenure, pop, self.first_sent_ms), memory).await? {
                         Attempted::Ran(reply) => return Ok(reply),
                         Attempted::Lacks(bytes) => {
                             wait_for_memory(&service.state, &service.replies, memory, bytes).await?;
@@ -122,7 +194,7 @@ impl<'a> HomeSearch<'a> {
                     }
                 }
                 QueueHome::At(home) if may_pass_on => {
-                    let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: false, pop });
+                    let call = |job| self.call(HomeCall { job, may_pass_on: false, pop });
                     return service.run_at(home, job, memory, call).await;
                 }
                 QueueHome::At(_) => return Err(Refusal::NoHome.into()),
@@ -146,7 +218,7 @@ impl<'a> HomeSearch<'a> {
         match holders.cycle().nth(turn).filter(|_| asks_others) {
             Some(_) if self.is_abandoned.load(Ordering::Relaxed) => Err(Refusal::NoHome.into()),
             Some(holder) => {
-                let call = |job| PeerCall::HomeJob(HomeCall { job, may_pass_on: true, pop });
+                let call = |job| self.call(HomeCall { job, may_pass_on: true, pop });
                 service.run_at(holder.id, job, memory, call).await
             }
             None => self.run_as_holder(job, (true, pop), memory).await,
@@ -158,12 +230,8 @@ impl<'a> HomeSearch<'a> {
         sleep(RETRY_INTERVAL).await;
     }
 
-    /// Returns the reply that a round has carried. The job is never sent again: a round that no
-    /// holder remembers may have been committed all the same.
+    /// Returns the reply that a round has carried. Without one the job may have run all the same.
     async fn fetch(&self, id: PopId) -> Option<JobReply> {
-        if !self.service.node.membership().version().has_format(11) {
-            return None;
-        }
         let read = Command::new(self.database, vec![b"exists".into(), b"-".into()]).expect("a command");
         let is_abandoned = &AtomicBool::new(false);
         let mut search = HomeSearch::new(self.service, self.database, is_abandoned);
@@ -196,6 +264,13 @@ impl<'a> HomeSearch<'a> {
         }
         found
     }
+}
+
+/// True if a job may publish a message. Without a write it does that in no round, so a second
+/// attempt could publish it twice.
+fn may_publish(job: &Job) -> bool {
+    let mut commands = job.units.iter().flat_map(Unit::commands);
+    commands.any(|command| matches!(command.spec().action, Action::Script | Action::Publish(_)))
 }
 
 fn is_unknown(error: &ServiceError) -> bool {

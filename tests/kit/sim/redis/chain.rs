@@ -83,6 +83,11 @@ impl Chain {
         Some((self.links.len() - 1, key))
     }
 
+    /// True if a sight shows the last write of another one.
+    pub(super) fn shows(&self, sight: Sight, earlier: Sight) -> bool {
+        self.follows(sight.last, earlier.last)
+    }
+
     /// Judges an answer. `home` is `None` if a holder has handed out a kept reply. Returns the
     /// writes that no earlier answer has shown.
     pub(super) fn answer(&mut self, sight: Sight, home: Option<HomeName>) -> Result<Vec<usize>, String> {

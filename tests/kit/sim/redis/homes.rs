@@ -5,7 +5,7 @@
 //! - The database is [one Redis](super::chain), also for reads at `quorum` and for kept replies.
 //! - A task whose push was answered stays until a client takes it, and no two clients take it.
 //! - No lock is given to two clients, and a key that a write has made permanent stays.
-//! - No dot has two contents.
+//! - No dot has two contents, and no push that is sent again runs twice.
 //! - No replica shows half a script: each task is in two lists.
 //! - A consumer group delivers an entry once, and keeps it pending until it is acknowledged.
 //! - All that holds while an operator changes the region and the level, and while clocks differ
@@ -51,8 +51,8 @@ pub(super) struct QueueClients {
     open: Vec<OpenRequest>,
     /// Number of tasks and of locks that clients have asked for.
     pub(super) asked: u64,
-    /// The writes whose replies their rounds carry, by the id of the reply.
-    kept: BTreeMap<u64, (Era, Sight)>,
+    /// The writes whose replies their rounds carry, by the id of the reply, and their times.
+    kept: BTreeMap<u64, (Era, Sight, u64)>,
     /// The reads at `quorum`, each with the last delta that was answered before it.
     reads: BTreeMap<RequestId, (Era, u64, Dot)>,
     /// The last delta that was proposed under each origin.
@@ -168,10 +168,15 @@ impl Simulation {
         for _ in 0..self.rng.redis.random_range(if is_long { 0..=1 } else { 1..=2 }) {
             let result = if is_long { self.push_task(client)? } else { self.run_request(client)? };
             let Some(result) = result else { continue };
+            if let RequestResult::Read(sight, _) = result
+                && held.is_empty()
+            {
+                self.check_repeats(client, sight)?;
+            }
             let (machine, clients) = (&self.machines[at], &mut self.redis.homes);
             if machine.node.round_draft().is_some_and(QueueDraft::has_writes) {
                 if let RequestResult::Pushed(task, _, sight) = result {
-                    clients.kept.insert(task, (era, sight));
+                    clients.kept.insert(task, (era, sight, self.now_us));
                     let keys = clients.keys(era);
                     keys.unkept.extend(sight.last());
                     kept.push(KeptReply { id: task, bytes: Vec::new() });
@@ -202,6 +207,23 @@ impl Simulation {
         Ok(())
     }
 
+    /// Asks a home if it would run the last pushes again. It must not if it shows them.
+    fn check_repeats(&mut self, Client { at, era, .. }: Client, sight: Sight) -> Result<(), String> {
+        let (shard, machine, clients) = (self.queue_shard(), &self.machines[at], &self.redis.homes);
+        let now_ms = machine.clock.now(self.now_us).mono_ms;
+        for (task, (_, push, at_us)) in clients.kept.iter().rev().take(20).filter(|(_, it)| it.0 == era) {
+            // Like the server, this allows for the transit and for the drift of clocks.
+            let sent_ms = now_ms.saturating_sub((self.now_us - at_us) / 1_000 + 3_000);
+            if machine.node.is_new_job(shard, *task, Some(sent_ms)) {
+                self.figures.queue_repeats += 1;
+                if clients.eras[&era].chain.shows(sight, *push) && self.is_present(at, era) {
+                    return Err(format!("n{} would push the task {task} a second time", at + 1));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Takes note of an output in the turn that has made it.
     pub(in super::super) fn follow_queue_database(&mut self, at: usize, output: &Output) {
         let (shard, machine) = (self.queue_shard(), &self.machines[at]);
@@ -216,7 +238,7 @@ impl Simulation {
             }
             Output::Unread { shard: of, .. } if *of == shard => self.redis.homes.has_damaged_log = true,
             Output::KeptReply(KeptReply { id, .. }) => {
-                let (era, sight) = self.redis.homes.kept[id];
+                let (era, sight, _) = self.redis.homes.kept[id];
                 self.redis.homes.keys(era).unkept.remove(&sight.last().expect("the reply is of a write"));
             }
             _ => {}
@@ -231,7 +253,7 @@ impl Simulation {
 
     /// Judges a reply that a holder would hand out.
     pub(in super::super) fn hear_kept_reply(&mut self, at: usize, reply: &KeptReply) -> Result<(), String> {
-        let (era, sight) = self.redis.homes.kept[&reply.id];
+        let (era, sight, _) = self.redis.homes.kept[&reply.id];
         if self.is_present(at, era) {
             let judged = self.redis.homes.keys(era).chain.answer(sight, None);
             judged.map_err(|error| format!("a reply that n{} keeps {error}", at + 1))?;

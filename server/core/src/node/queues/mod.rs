@@ -6,6 +6,8 @@
 //!    stored it in its [vote]. So replicas have only committed writes.
 //! 3. A new home first takes [office]: it ends the round that its predecessor has left open.
 //! 4. The deltas of a [unit](super::clients::unit) are applied together everywhere.
+//! 5. A job that was lost with a home runs at the next one, if its [history] shows that no round
+//!    has it.
 //!
 //! Writes are safe by the votes alone. The promises let the home read without asking. An operator
 //! chooses [the majority](crate::cluster::coordinator::QueueMajority).
@@ -17,6 +19,7 @@ pub(super) mod tenure;
 mod promiser;
 mod express;
 mod holder;
+mod history;
 mod vote;
 mod canvass;
 mod office;

@@ -8,6 +8,7 @@
 //! - A base has only committed deltas. So a base that covers the accepted round proves that it is
 //!   committed, and no other notice is needed.
 
+use super::history::JobHistory;
 use super::holder::HolderFacts;
 use crate::base::codec::Encode as _;
 use crate::base::id::{Dot, NodeId, OriginId, ShardId};
@@ -34,6 +35,7 @@ pub(super) struct HolderVote {
     accepted_ms: u64,
     /// The last round of each peer that this holder cannot accept yet.
     offers: BTreeMap<NodeId, Arc<QueueRound>>,
+    pub(super) history: JobHistory,
 }
 
 impl HolderVote {
@@ -45,6 +47,7 @@ impl HolderVote {
             committed: None,
             accepted_ms: 0,
             offers: BTreeMap::new(),
+            history: JobHistory::default(),
         };
         if !is_intact {
             vote.set_copied_at(None);
@@ -114,10 +117,12 @@ impl HolderVote {
             let former = mem::replace(&mut self.stored, empty);
             self.is_unwritten |= former.copied_at.is_some() || former.term != HomeTerm::default();
             self.offers.clear();
+            self.history.interrupt();
         } else if facts.is_complete && !facts.has(&self.round().base) && !facts.planted.has(Bug::BaseIgnored)
         {
             // Deltas were lost on all disks that had them, so nobody could accept this round again.
             (self.stored.round, self.is_unwritten) = (Arc::default(), true);
+            self.history.interrupt();
             self.set_copied_at(None);
         } else if !facts.membership.is_member() {
             self.set_copied_at(None);
@@ -156,7 +161,11 @@ impl HolderVote {
         let offers = self.offers.iter().filter(|(_, round)| round.id > self.round().id && can_accept(round));
         let best = offers.max_by_key(|(_, round)| round.id).map(|(from, round)| (*from, round.clone()));
         let from = best.map(|(from, round)| {
-            self.set_round(round, facts.now_ms);
+            // A round without deltas has lost its names too, or opens the term of another home.
+            let last = self.round().id;
+            let follows =
+                round.id == QueueRoundId { number: last.number + 1, ..last } && !round.deltas.is_empty();
+            self.set_round(round, follows || facts.planted.has(Bug::MissedRoundIgnored), facts.now_ms);
             from
         });
         let accepted = self.round().id;
@@ -199,10 +208,11 @@ impl HolderVote {
     pub(super) fn propose(&mut self, content: QueueRound, now_ms: u64) {
         let last = self.round().id;
         let number = if last.term == self.term() { last.number + 1 } else { 0 };
-        self.set_round(
-            QueueRound { id: QueueRoundId { term: self.term(), number }, ..content }.into(),
-            now_ms,
-        );
+        // A home's first round repeats its last one. But under another rule it may have been the
+        // sole holder, and have written without rounds.
+        let follows = last.term.rule == self.term().rule;
+        let round = QueueRound { id: QueueRoundId { term: self.term(), number }, ..content };
+        self.set_round(round.into(), follows, now_ms);
     }
 
     pub(super) fn set_copied_at(&mut self, copied_at: Option<(u64, u64)>) {
@@ -228,9 +238,10 @@ impl HolderVote {
         }
     }
 
-    fn set_round(&mut self, round: Arc<QueueRound>, now_ms: u64) {
+    fn set_round(&mut self, round: Arc<QueueRound>, follows: bool, now_ms: u64) {
         assert!(self.round().id < round.id, "{:?} replaces a higher round", round.id);
         assert!(round.id.term <= self.term(), "{:?} is above the term", round.id);
+        self.history.add(round.replies.iter().map(|reply| reply.id), follows, now_ms);
         (self.stored.round, self.accepted_ms, self.is_unwritten) = (round, now_ms, true);
     }
 }

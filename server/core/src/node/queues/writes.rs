@@ -155,6 +155,15 @@ impl Node {
         self.homes.draft.as_ref()
     }
 
+    /// True if a job may begin in the round that has begun, because no earlier one has its name. A
+    /// job that is sent again has the time of its first attempt, by this node's monotonic clock.
+    pub fn is_new_job(&self, shard: ShardId, name: u64, first_sent_ms: Option<u64>) -> bool {
+        let history = &self.homes.shards[&shard].rounds.vote.history;
+        // Writes that are kept at once leave no names.
+        let is_known = |sent_ms| self.homes.draft.is_some() && history.is_whole_from(sent_ms);
+        !history.has(name) && first_sent_ms.is_none_or(is_known)
+    }
+
     /// Takes the writes of the round back, and proposes them. Every holder that applies them puts
     /// out `replies`. Returns `None` if all replies may leave with this turn.
     pub fn end_round(&mut self, now: Now, replies: Vec<KeptReply>) -> Option<RoundTicket> {

@@ -129,7 +129,10 @@ impl Node {
                 node.shards[shard].replica.continue_first_count(&mut draft, node.config.portion_rows)
             }
             Job::Purge => node.purge(disk, shard),
-            Job::TrimLog => node.trim_log(disk, shard),
+            Job::TrimLog => {
+                let mut draft = Draft { disk, batch: &mut node.turn.batch, origins: &mut node.origins };
+                node.shards[shard].replica.purge_log(&mut draft, node.config.portion_rows)
+            }
             Job::CutLog => match node.shards[shard].erases_to_ms {
                 Some(until_ms) => node.erase_log(step, shard, until_ms),
                 None => node.cut_log(step, shard),
@@ -222,11 +225,6 @@ impl Node {
     }
 
     // -- the log ----------------------------------------------------------------------------------
-
-    fn trim_log(&mut self, disk: &dyn Disk, shard: ShardId) -> Result<(), StorageError> {
-        let mut draft = Draft { disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        self.shards[shard].replica.purge_log(&mut draft, self.config.portion_rows)
-    }
 
     /// Lets the version vector of a shard name an anchor in place of old origins, if it lists many.
     /// All holders must have applied the anchor, because the log then begins after it.
