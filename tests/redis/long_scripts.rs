@@ -52,9 +52,11 @@ fn a_script_of_four_seconds_finishes_once_while_the_clients_of_all_nodes_wait() 
     wait_until(|| logs().matches(&line).count() == 2, logs);
 }
 
+/// Three nodes take both cores. With a tenth of one, the home is silent for so long while it
+/// encodes the round that its peers take it for dead.
 #[test]
-fn a_unit_that_exceeds_the_frames_of_earlier_releases_reaches_all_holders() {
-    let scratch = Scratch::new("queue-large-unit");
+fn timed_quiet_a_unit_that_exceeds_the_frames_of_earlier_releases_reaches_all_holders() {
+    let scratch = Scratch::alone("queue-large-unit");
     let cluster = start(&scratch, &["--memory-bytes=2GiB"; 3]);
     cluster.wait_healthy().unwrap();
     let connection = &mut connect(&cluster)[1];
