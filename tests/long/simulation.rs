@@ -154,8 +154,16 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
     assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
     let kinds = [figures.queue_answers_in_rounds, figures.queue_reads, 10 * figures.queue_long_rounds];
     assert!(kinds.iter().all(|count| *count > 50), "too few rounds or reads: {figures}");
-    assert!(figures.queue_repeats > 10, "too few lost pushes that may run again: {figures}");
     assert!(figures.queue_answers_excused * 50 < figures.queue_answers, "too many excuses: {figures}");
+}
+
+/// Only a home that is cut off loses a push that no other holder has heard of.
+#[test]
+fn runs_in_which_lost_pushes_may_run_again_have_no_violation() {
+    let mut options = Options { queues: true, ..storm(&[]) };
+    options.without.push(FaultKind::Loss);
+    let figures = run_all(14, &options);
+    assert!(figures.queue_repeats > 10, "too few lost pushes that may run again: {figures}");
 }
 
 #[test]
