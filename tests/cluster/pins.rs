@@ -144,17 +144,22 @@ fn a_repeat_without_a_pin_applies_only_at_the_node_that_got_the_first_attempt() 
             KeyedWrite::new("/v1/batch", &batch.to_string()),
         ];
         let merging = KeyedWrite::new("/v1/kv/b/visits", RETURN);
-        let first = holder_of(&merging.send(&cluster.nodes[2], "")?);
+        assert_eq!(merging.send(&cluster.nodes[2], "")?.status, 200);
+        // The gateway prefers the holder that answers faster, which can change with any request.
+        let mut holders = Vec::new();
         for write in &writes {
-            assert_eq!(write.send(&cluster.nodes[2], "")?.status, 200);
+            let answer = write.send(&cluster.nodes[2], "")?;
+            assert_eq!(answer.status, 200);
+            holders.push(holder_of(&answer));
         }
+        let first = holders[0];
         cluster.nodes[first].kill()?;
         // A counter that merges goes on at the other holder.
         assert_eq!(merging.send(&cluster.nodes[2], "")?.text().trim(), "1");
-        let repeats =
-            writes.iter().map(|write| write.send(&cluster.nodes[2], "")).collect::<Result<Vec<_>>>()?;
-        // The gateway may have preferred the other holder for some of the first attempts.
-        assert!(repeats.iter().any(|answer| answer.text().contains("outcome_unknown")));
+        for (write, holder) in writes.iter().zip(holders) {
+            let repeat = write.send(&cluster.nodes[2], "")?.text();
+            assert_eq!(repeat.contains("outcome_unknown"), holder == first, "{}: {repeat}", write.target);
+        }
         cluster.nodes[first].restart()?;
         assert_eq!(counts(&cluster)?, (2, "3".into()), "spread: {is_spread}");
     }

@@ -17,17 +17,13 @@ def application(endpoint, workers):
     # This opens the connection that all workers inherit.
     users.get("user0")
     together = multiprocessing.get_context("fork").Barrier(workers)
-    is_new = True
 
     def respond(request, start):
-        nonlocal is_new
-        if is_new:
-            # Workers that shared a connection would mix their first answers.
-            together.wait(60)
-            is_new = False
-        value = users.get(request["PATH_INFO"][1:])
+        # Workers that shared a connection would mix their answers.
+        together.wait(60)
+        values = {users.get(request["PATH_INFO"][1:]) for _ in range(10)}
         start("200 OK", [("Content-Type", "text/plain")])
-        return [value.encode()]
+        return [" ".join(values).encode()]
 
     return respond
 

@@ -16,8 +16,9 @@ from meridian_kv import Client
 
 HERE = Path(__file__).parent
 WORKERS = 4
-# Number of requests after which a worker is replaced, so that there are many forks.
-REQUESTS = 10
+# Number of times that all workers are replaced. Each worker answers one request, so that none
+# waits at the application's barrier for a worker that is still busy with an earlier generation.
+GENERATIONS = 15
 
 
 class Forks(unittest.TestCase):
@@ -27,13 +28,13 @@ class Forks(unittest.TestCase):
 
     def test_the_workers_of_a_preloading_web_server_get_no_wrong_value(self):
         endpoint = self.nodes.dev(PORT + 10)[0]
-        keys = [f"user{n}" for n in range(WORKERS * REQUESTS)]
+        keys = [f"user{n}" for n in range(WORKERS * GENERATIONS)]
         with Client([endpoint], timeout=PATIENCE) as client:
             for key in keys:
                 client.bucket("users").put(key, key)
         (tools,) = Path(os.environ["MERIDIAN_TOOLS"]).glob("packages/lib/python*/site-packages")
         listener = self.nodes.enter_context(socket.create_server(("127.0.0.1", PORT + 70)))
-        options = f"--preload --workers {WORKERS} --max-requests {REQUESTS} --no-control-socket"
+        options = f"--preload --workers {WORKERS} --max-requests 1 --no-control-socket"
         options += f" --bind fd://{listener.fileno()} --log-level error"
         gunicorn = [sys.executable, "-m", "gunicorn", *options.split()]
         self.nodes.environment["PYTHONPATH"] = f"{tools}:{HERE}"
@@ -46,8 +47,7 @@ class Forks(unittest.TestCase):
                 return connection.getresponse().read().decode()
 
         with ThreadPoolExecutor(16) as pool:
-            for _ in range(15):
-                self.assertEqual(list(pool.map(ask, keys)), keys)
+            self.assertEqual(list(pool.map(ask, keys)), keys)
 
     def test_a_child_harms_no_connection_watch_or_lock_of_its_parent(self):
         http, https, _ = self.nodes.with_tls()
