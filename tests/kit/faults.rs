@@ -24,7 +24,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 127] = [
+pub const FAULTS: [(&str, Fault); 128] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -123,6 +123,7 @@ pub const FAULTS: [(&str, Fault); 127] = [
     ("read-during-round", Fault::Engine(Bug::ReadDuringRound)),
     ("open-round-unread", Fault::Engine(Bug::OpenRoundUnread)),
     ("old-home-supported", Fault::Engine(Bug::OldHomeSupported)),
+    ("claim-outlives-switch", Fault::Engine(Bug::ClaimOutlivesSwitch)),
     ("long-round-keeps-lease", Fault::Engine(Bug::LongRoundKeepsLease)),
     ("missed-round-ignored", Fault::Engine(Bug::MissedRoundIgnored)),
     ("clocks-apart", Fault::ClocksApart),
@@ -233,6 +234,7 @@ impl Fault {
                     | Bug::ReadDuringRound
                     | Bug::OpenRoundUnread
                     | Bug::OldHomeSupported
+                    | Bug::ClaimOutlivesSwitch
                     | Bug::LongRoundKeepsLease
                     | Bug::MissedRoundIgnored
             ) | Fault::ClocksApart
@@ -301,7 +303,6 @@ impl Fault {
                     | Bug::NoOpeningRound
                     | Bug::LostVoteAsksAtOnce
                     | Bug::OldHomeSupported
-                    | Bug::LongRoundKeepsLease
             )
         )
     }

@@ -174,7 +174,11 @@ fn planted_bugs_of_queue_databases_are_noticed() {
         // These need writes that follow each other closely, which lost messages prevent.
         match bug {
             Fault::Engine(Bug::ReadDuringRound) => sound.without.extend([FaultKind::Loss, kind]),
-            Fault::Engine(Bug::MissedRoundIgnored) => sound.without.push(FaultKind::Loss),
+            Fault::Engine(Bug::MissedRoundIgnored | Bug::LongRoundKeepsLease) => {
+                sound.without.push(FaultKind::Loss);
+            }
+            // A storm begins after the switch.
+            Fault::Engine(Bug::ClaimOutlivesSwitch) => sound.storm = false,
             _ => {}
         }
         assert_noticed(bug, &sound);

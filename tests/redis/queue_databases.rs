@@ -347,6 +347,7 @@ fn the_number_0_can_mean_database_16() {
     cluster.wait_healthy().unwrap();
     has(queues(&cluster, "--databases 0"), "0 means the queue database 16");
     has(queues(&cluster, ""), r#""databases":[0]"#);
+    has(cluster.nodes[0].prints(&["cluster", "status"]), "the number 0 means database 16");
     assert!(before[0].is_closed() && before[1].is_closed());
     cluster.nodes[2].wait_status(|status| status["queues"]["databases"][0] == 0).unwrap();
 
@@ -380,6 +381,26 @@ fn the_number_0_can_mean_database_16() {
     has(queues(&cluster, "--databases none"), "mean their own databases");
     assert!(connections[0].is_closed());
     expect(&mut connect_all(&cluster)[0], r#"GET k -> nil; SELECT 16; GET k -> "queued""#);
+}
+
+#[test]
+fn the_keys_of_database_0_can_move_to_database_16_first() {
+    let scratch = Scratch::new("queue-alias-keys");
+    let cluster = start(&scratch, &REGIONS[..1]);
+    let (node, mut connection) = (&cluster.nodes[0], connect_all(&cluster).remove(0));
+    expect(
+        &mut connection,
+        "SET k v EX 1000; RPUSH jobs a b -> 2; HSET h f v -> 1; XADD s 1-1 f v -> \"1-1\"",
+    );
+    let keys = node.prints(&["export", "redis-0"]);
+    node.cli(&["import", "queue:16", "-"]).input(&keys).run().unwrap();
+    expect(&mut connection, "FLUSHDB");
+    let alias = node.cli(&["cluster", "queues", "--databases", "0", "--yes", "--data-dir"]);
+    alias.arg(node.data()).run().unwrap();
+    expect(
+        &mut connect_all(&cluster)[0],
+        r#"GET k -> "v"; PERSIST k -> 1; LPOP jobs -> "a"; HGET h f -> "v"; XGROUP CREATE s g 0; DBSIZE -> 4"#,
+    );
 }
 
 #[test]

@@ -132,11 +132,16 @@ impl Simulation {
             2 => all.iter().take(1).filter(|other| **other != at).map(|other| (at, *other)).collect(),
             _ => all.windows(2).flat_map(|two| [(two[0], two[1]), (two[1], two[0])]).collect(),
         };
+        let us = self.draw_duration_us();
+        self.cut_links(links, us);
+    }
+
+    /// Cuts links for a time.
+    pub(super) fn cut_links(&mut self, links: Vec<(usize, usize)>, us: u64) {
         for link in &links {
             self.network.cut(*link);
             self.check_link_soon(link.0, link.1);
         }
-        let us = self.draw_duration_us();
         self.schedule(us, Event::FaultEnds(FaultEnd::Partition(links)));
     }
 

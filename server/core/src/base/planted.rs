@@ -203,6 +203,8 @@ pub enum Bug {
     OpenRoundUnread,
     /// Queue databases: a holder that has switched still supports a home without rounds.
     OldHomeSupported,
+    /// Queue databases: a home goes on without rounds after the switch.
+    ClaimOutlivesSwitch,
     /// Queue databases: after a long script, the home goes on without new promises.
     LongRoundKeepsLease,
     /// Queue databases: a home runs a job again although it has missed a round.

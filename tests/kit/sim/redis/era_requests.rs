@@ -123,8 +123,12 @@ impl Simulation {
             [tasks, copies].map(|list| list.iter().filter_map(number_in).collect::<BTreeSet<u64>>());
         // After the end of an era, two RENAMEs may merge, and each keeps what the other has
         // removed.
-        let is_one = !client.era.has_rounds || self.is_present(client.at, client.era);
-        if tasks != copies && !self.redis.homes.has_damaged_log && is_one {
+        let is_one = if client.era.has_rounds {
+            self.is_present(client.at, client.era)
+        } else {
+            !self.redis.homes.has_damaged_log
+        };
+        if tasks != copies && is_one {
             return Err(format!(
                 "n{} shows half a script: the tasks {tasks:?}, and the copies {copies:?}",
                 client.at + 1

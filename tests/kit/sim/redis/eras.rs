@@ -1,8 +1,8 @@
 //! The times within which a queue database is one Redis. The clients of each have their own keys.
 //!
 //! An era ends only with what `docs/promises.md` names: the version switch, a recovery, the meeting
-//! of two clusters, and the loss or removal of a holder before the others have made up for the
-//! last.
+//! of two clusters, and the loss of a holder's disk or log, or its removal, before the others have
+//! made up for the last.
 
 use super::super::machine::{Machine, index_of, node_id};
 use super::Simulation;

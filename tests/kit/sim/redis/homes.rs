@@ -44,6 +44,8 @@ pub(super) struct QueueClients {
     tenures: BTreeMap<(usize, u32), Tenure>,
     /// The cluster in which each tenure began. An empty node is one until it meets the others.
     lineages: BTreeMap<HomeName, Lineage>,
+    /// The time at which a home without rounds was first seen after its switch.
+    switched_us: BTreeMap<HomeName, u64>,
     /// True once a row of a log was unreadable. A rebuild then applies the deltas before it.
     pub(super) has_damaged_log: bool,
     pub(super) ends: EraEnds,
@@ -144,6 +146,13 @@ impl Simulation {
         let tenure = self.redis.homes.tenures.get(&(at, machine.run)).copied().unwrap_or_default();
         let home = (at, machine.run, tenure.id);
         let is_home = tenure.admits(now.mono_ms) && self.redis.homes.lineages[&home] == machine.map().lineage;
+        // The promise begins with the switch, whatever the home says of itself.
+        if is_home && !tenure.has_rounds && machine.node.versions().own().has_format(11) {
+            let since_us = *self.redis.homes.switched_us.entry(home).or_insert(self.now_us);
+            if self.now_us > since_us + SECOND && machine.unsynced.is_empty() {
+                return Err(format!("n{} serves without rounds after the switch", at + 1));
+            }
+        }
         if is_home && tenure.has_rounds && !self.is_ending && self.rng.redis.random_ratio(1, 200) {
             self.redis.homes.wants_long_round = Some(home);
             return Ok(());

@@ -2,7 +2,7 @@
 //! request for promises.
 
 use super::super::machine::index_of;
-use super::super::plan::SECOND;
+use super::super::plan::{FaultKind, SECOND};
 use super::Simulation;
 use super::homes::Client;
 use meridian_core::node::{LONG_ROUND_MS, Now, RoundStart};
@@ -24,11 +24,17 @@ impl Simulation {
         let began = machine.clock.now(self.now_us);
         if machine.node.begin_round(began, shard) == RoundStart::Begun && machine.node.round_draft().is_some()
         {
-            machine.paused_until_us = self.now_us + self.rng.redis.random_range(SECOND / 2..6 * SECOND);
+            let us = self.rng.redis.random_range(SECOND / 2..6 * SECOND);
+            machine.paused_until_us = self.now_us + us;
             // Now and then the whole process is paused, and reminds nobody.
-            let reminded_us =
-                if self.rng.redis.random_ratio(1, 3) { machine.paused_until_us } else { self.now_us };
+            let is_paused = self.rng.redis.random_ratio(1, 3);
+            let reminded_us = if is_paused { machine.paused_until_us } else { self.now_us };
             self.redis.homes.long_rounds.insert((at, machine.run), LongRound { client, began, reminded_us });
+            // Its connections may end meanwhile, so that it does not hear of a successor at once.
+            if is_paused && self.plan.has(FaultKind::Partition) && !self.is_ending {
+                let others = (0..self.machines.len()).filter(|other| *other != at);
+                self.cut_links(others.flat_map(|other| [(at, other), (other, at)]).collect(), us + SECOND);
+            }
             self.trace(|_| format!("n{} begins a long round", at + 1));
         }
     }

@@ -99,7 +99,8 @@ impl HomeElection {
             let is_needed = is_wanted
                 && (claim.tenure().is_some() || facts.can_fetch())
                 && claim.request.majority_since == rules.since
-                && claim.request.has_rounds == facts.has_rounds;
+                && (claim.request.has_rounds == facts.has_rounds
+                    || facts.planted.has(Bug::ClaimOutlivesSwitch));
             let leaves = claim.is_leaving() || successor.is_some() || !facts.can_serve || !is_needed;
             if leaves && claim.leave(deltas, now_ms) {
                 return self.end_claim(facts, successor.filter(|_| is_wanted), outputs);
