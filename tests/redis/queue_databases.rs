@@ -347,7 +347,6 @@ fn the_number_0_can_mean_database_16() {
     cluster.wait_healthy().unwrap();
     has(queues(&cluster, "--databases 0"), "0 means the queue database 16");
     has(queues(&cluster, ""), r#""databases":[0]"#);
-    has(cluster.nodes[0].prints(&["cluster", "status"]), "the number 0 means database 16");
     assert!(before[0].is_closed() && before[1].is_closed());
     cluster.nodes[2].wait_status(|status| status["queues"]["databases"][0] == 0).unwrap();
 

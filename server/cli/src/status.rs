@@ -166,7 +166,7 @@ mod tests {
         let strong = r#"{"strong":{"enabled":true,"revision":7,"bytes":90},"leaders":{"order":["n2","n1"],
             "leader":null,"passed_over":[],"voters":[],"witnesses":["n3"],"regions_that_may_fail":[]},
             "placements":[{"name":"eu","copies":{"eu":1},"nodes":{"n1":32},"moving":0,"waits_for":[],
-            "old_copies":[],"unanswered":[]}]}"#;
+            "old_copies":[],"unanswered":[]}],"queues":{"level":"quorum","homes":{},"databases":[0]}}"#;
         let warnings = Warnings { warnings: vec!["renew it".into()] };
         let text = describe(
             &view.unwrap(),
@@ -177,13 +177,14 @@ mod tests {
         );
         assert_eq!(
             text.lines().count(),
-            16,
-            "three lines of head, two of placement, strong keys, health, problem, warning, four lines of members, three of links: {text}"
+            18,
+            "three lines of head, two of placement, strong keys, two of queues, health, problem, warning, four lines of members, three of links: {text}"
         );
         assert!(text.contains("- n3 does not answer") && text.contains("320 ms"), "{text}");
         assert!(text.contains("connected, round trip 0.5 ms") && !text.contains('\u{1b}'), "{text}");
         assert!(text.lines().any(|line| line.contains("b:1") && line.contains("does not answer")), "{text}");
         assert!(text.contains("enabled, revision 7, 90 bytes\n"), "{text}");
+        assert!(text.contains("the number 0 means database 16\n"), "{text}");
         assert!(text.contains("unreachable for 5.2 s"), "{text}");
         assert!(text.lines().any(|line| line.contains("a:1") && line.contains(" 288 ")), "{text}");
         assert!(text.contains("order of leaders: n2, n1\n") && text.contains(" witness "), "{text}");
