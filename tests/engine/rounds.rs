@@ -390,3 +390,17 @@ fn the_next_home_runs_a_job_again_only_if_it_knows_that_no_round_has_it() {
         assert!(!node.is_new_job(SHARD, 2, Some(0)), "the node has not seen the rounds before its start");
     }
 }
+
+#[test]
+fn a_holder_that_has_missed_rounds_learns_that_while_the_database_is_idle() {
+    let lab = &mut with_home(3, None);
+    run_without(lab, 0, "RPUSH l a", &[1]);
+    pass(lab, 2_000, &[1]);
+    pass(lab, 5_000, &[]);
+    let sent_ms = lab.now_ms;
+    pass(lab, 4_000, &[0]);
+    assert_eq!(homes(lab), [1]);
+    let (now, node) = (now(lab), &mut lab.members[1].node);
+    assert_eq!(node.begin_round(now, SHARD), RoundStart::Begun);
+    assert!(node.is_new_job(SHARD, 2, Some(sent_ms)));
+}

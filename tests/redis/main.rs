@@ -20,6 +20,7 @@ mod memory;
 mod merging;
 mod observed;
 mod queue_databases;
+mod queue_failures;
 mod reported;
 mod setup;
 mod slow_home;

@@ -44,7 +44,7 @@ impl ServiceError {
         }
         ServiceError::new(
             Code::OutcomeUnknown,
-            "the data node has not answered, and the write may still appear: send it again only with its Idempotency-Key and its pin",
+            "the data node has not answered, and the write may still appear: send it again only with its Idempotency-Key, and its pin if it has one",
         )
     }
 

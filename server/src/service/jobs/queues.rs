@@ -121,6 +121,10 @@ impl<'a> HomeSearch<'a> {
         if matches!(kept, Ok(None)) && is_whole && !may_publish(job) {
             match Box::pin(self.repeat(job, name, sent_ms, memory)).await {
                 Ok(reply) => return Ok(reply),
+                // A pop whose time is over is not sent again. Its client gets nil if it never ran.
+                Err(error) if !is_unknown(&error) && Box::pin(self.has_never_run(name, sent_ms)).await => {
+                    return Err(error);
+                }
                 Err(_) => kept = timeout_at(deadline, Box::pin(self.fetch(name))).await,
             }
         }
@@ -150,6 +154,22 @@ impl<'a> HomeSearch<'a> {
                 ran => return ran,
             }
         }
+    }
+
+    /// True if a home knows that no round has a job. It then runs a write of the same name that
+    /// changes nothing.
+    async fn has_never_run(&self, name: PopId, sent_ms: u64) -> bool {
+        let (is_abandoned, memory) = (&AtomicBool::new(false), &mut Reservation::default());
+        let search = HomeSearch::new(self.service, self.database, is_abandoned);
+        self.is_abandoned.load(Ordering::Relaxed)
+            && search.repeat(&mut self.probe("lpop - 0"), name, sent_ms, memory).await.is_ok()
+    }
+
+    /// Returns a job whose reply shows only that a home has run it.
+    fn probe(&self, line: &str) -> Job {
+        let command = Command::new(self.database, line.split(' ').map(Vec::from).collect());
+        let units = [Unit::Command(command.expect("a command"))].into();
+        Job { units, terms: Terms::unlimited(0).into(), shards: None }
     }
 
     /// True if no further attempt follows a refusal.
@@ -232,17 +252,12 @@ impl<'a> HomeSearch<'a> {
 
     /// Returns the reply that a round has carried. Without one the job may have run all the same.
     async fn fetch(&self, id: PopId) -> Option<JobReply> {
-        let read = Command::new(self.database, vec![b"exists".into(), b"-".into()]).expect("a command");
         let is_abandoned = &AtomicBool::new(false);
         let mut search = HomeSearch::new(self.service, self.database, is_abandoned);
         loop {
             // Once a home has answered, the round has happened or never will.
-            let mut job = Job {
-                units: [Unit::Command(read.clone())].into(),
-                terms: Terms::unlimited(0).into(),
-                shards: None,
-            };
-            let is_decided = search.attempt(&mut job, None, &mut Reservation::default()).await.is_ok();
+            let job = &mut self.probe("exists -");
+            let is_decided = search.attempt(job, None, &mut Reservation::default()).await.is_ok();
             let found = self.ask_holders(id).await;
             if found.is_some() || is_decided || self.service.check_ready().is_err() {
                 return found;

@@ -253,6 +253,10 @@ impl HomeElection {
         room: Room,
     ) {
         if let Some(claim) = &mut self.claim {
+            // A holder that was away must learn of the last round now. If it did so only with the
+            // next one, it could not run the jobs of that time again as a home.
+            let is_back = claim.supporters(facts.now_ms).all(|(node, _)| node != from);
+            self.rounds.is_untold |= is_back && claim.request.has_rounds && claim.tenure().is_some();
             let electorates = facts.electorates(&claim.majority);
             claim.count(from, request, is_fit, &electorates, facts.now_ms);
             claim.note_room(from, room, &electorates, |node| facts.is_reached(node));

@@ -29,7 +29,7 @@ pub(super) struct ShardRounds {
     pub(super) canvass: Canvass,
     /// The last delta that this run has proposed.
     pub(super) proposed: Option<Dot>,
-    /// True if the holders have not been told that the last round of this home is committed.
+    /// True if a holder has not been told that the last round of this home is committed.
     pub(super) is_untold: bool,
     /// False if no home within reach can end the accepted round.
     pub(super) may_commit: bool,
