@@ -4,6 +4,7 @@ use crate::outsiders::{cluster, cluster_with, cut_off, remove, restart_alone, st
 use crate::queue_homes::{pass, pass_losing};
 use meridian_core::base::expiry::{Lifetime, Ttl};
 use meridian_core::base::idempotency::IdempotencyKey;
+use meridian_core::base::planted::{Bug, Planted};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input, Operation, Output, Reply};
 use meridian_core::replica::write::{Write, WriteRequest};
@@ -40,6 +41,18 @@ fn lowered(lab: &Lab) -> usize {
     lab.news.iter().filter(|(_, news)| matches!(news, Output::KeyFloorLowered { .. })).count()
 }
 
+fn restart_with_wrong_floor(lab: &mut Lab, at: usize) {
+    let mut batch = Batch::default();
+    rows::put_floor(&mut batch, WRONG_MS);
+    batch.keep();
+    lab.members[at].disk.write(&batch).expect("the disk is in memory");
+    restart_alone(lab, at);
+}
+
+fn receipts(lab: &Lab) -> usize {
+    lab.rows(0, Space::Cell).iter().filter(|(row, _)| row[2] == 0).count()
+}
+
 #[test]
 fn a_new_node_with_a_wrong_clock_closes_no_key() {
     let lab = &mut cluster(4);
@@ -65,13 +78,7 @@ fn floors_in_the_future_fall_to_the_present() {
         let lab = &mut cluster(count);
         set_clocks(lab, RIGHT_MS);
         let earlier = new_key(lab);
-        for at in 0..count {
-            let mut batch = Batch::default();
-            rows::put_floor(&mut batch, WRONG_MS);
-            batch.keep();
-            lab.members[at].disk.write(&batch).expect("the disk is in memory");
-            restart_alone(lab, at);
-        }
+        (0..count).for_each(|at| restart_with_wrong_floor(lab, at));
         (0..count).for_each(|at| lab.meet(at));
         pass(lab, 3_000, &[]);
         for at in 0..count {
@@ -82,11 +89,21 @@ fn floors_in_the_future_fall_to_the_present() {
     }
 }
 
+/// A floor falls only once the clocks agree. The planted bug stands for the time until then.
+#[test]
+fn a_floor_in_the_future_deletes_no_young_receipt() {
+    let lab = &mut cluster_with(1, Config { planted: Planted::bug(Bug::FloorNeverFalls), ..config() });
+    set_clocks(lab, RIGHT_MS);
+    assert_eq!(send(lab, 0, new_key(lab)), Ok(false));
+    restart_with_wrong_floor(lab, 0);
+    pass(lab, 10_000, &[]);
+    assert_eq!((send(lab, 0, new_key(lab)), receipts(lab)), (Err(Refusal::KeyExpired), 1));
+}
+
 #[test]
 fn a_single_node_forgets_receipts_by_elapsed_time_and_not_by_a_jump() {
     const WINDOW_MS: u64 = 48_000;
     let lab = &mut cluster_with(1, Config { key_window_ms: WINDOW_MS, ..config() });
-    let receipts = |lab: &Lab| lab.rows(0, Space::Cell).iter().filter(|(row, _)| row[2] == 0).count();
     set_clocks(lab, RIGHT_MS);
     let key = new_key(lab);
     assert_eq!(send(lab, 0, key), Ok(false));
