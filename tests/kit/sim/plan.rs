@@ -363,6 +363,7 @@ impl Plan {
     ///   timeout.
     /// - Links first send what is already queued, and then the missing deltas. A slow link may send
     ///   those three times.
+    /// - A shard that moves is pulled in small answers, one for each round trip.
     ///
     /// Additional time if limits are tiny:
     ///
@@ -382,7 +383,8 @@ impl Plan {
         let carried_us = lag.backlog_us + 3 * lag.bytes * SECOND / self.bytes_per_second;
         let ordinary_us = ordinary_us + carried_us;
         if !self.is_tiny {
-            return ordinary_us;
+            let moved_bytes = if self.has(FaultKind::Shards) { lag.bytes } else { 0 };
+            return ordinary_us + moved_bytes / (self.config.pull_bytes_max as u64 / 4) * round_trip_us;
         }
         let pulls_us = lag.deltas * 2 * round_trip_us;
         let requests = 1 + lag.rows / self.config.repair_known_max as u64;
