@@ -16,6 +16,7 @@ impl Simulation {
     pub(super) fn run_request(&mut self, client: Client) -> Result<Option<RequestResult>, String> {
         let Some(tasks) = self.read_tasks(client)? else { return Ok(None) };
         match self.rng.redis.random_range(0..10) {
+            _ if self.redis.homes.waiting_readers.remove(&client.at) => self.read_chain(client, &tasks),
             0..3 if tasks.len() < TASKS_MAX => self.push_task(client),
             0..5 => self.take_task(client, tasks.first().copied()),
             5 => self.use_lock(client),

@@ -31,7 +31,7 @@ use meridian_core::node::{
     Waited,
 };
 use rand::RngExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const DATABASE: u8 = 16;
 /// Maximum time until a client of a healthy cluster is answered.
@@ -63,6 +63,8 @@ pub(super) struct QueueClients {
     /// The home that begins a long round after the present turn.
     pub(super) wants_long_round: Option<HomeName>,
     pub(super) long_rounds: BTreeMap<(usize, u32), LongRound>,
+    /// The nodes at which a read has waited for a long round. It runs before the next write.
+    pub(super) waiting_readers: BTreeSet<usize>,
     /// The time of the commands, while a long round ends.
     pub(super) round_time: Option<Now>,
     /// True while clients try the cluster at the end.

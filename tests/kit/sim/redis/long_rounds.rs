@@ -24,10 +24,10 @@ impl Simulation {
         let began = machine.clock.now(self.now_us);
         if machine.node.begin_round(began, shard) == RoundStart::Begun && machine.node.round_draft().is_some()
         {
-            let us = self.rng.redis.random_range(SECOND / 2..6 * SECOND);
-            machine.paused_until_us = self.now_us + us;
-            // Now and then the whole process is paused, and reminds nobody.
+            // Now and then the whole process is paused as well, and reminds nobody.
             let is_paused = self.rng.redis.random_ratio(1, 3);
+            let us = self.rng.redis.random_range(SECOND / 2..6 * SECOND) + u64::from(is_paused) * 2 * SECOND;
+            machine.paused_until_us = self.now_us + us;
             let reminded_us = if is_paused { machine.paused_until_us } else { self.now_us };
             self.redis.homes.long_rounds.insert((at, machine.run), LongRound { client, began, reminded_us });
             // Its connections may end meanwhile, so that it does not hear of a successor at once.
@@ -62,6 +62,7 @@ impl Simulation {
         self.redis.homes.round_time = Some(round.began);
         let ran = self.run_round(round.client);
         self.redis.homes.round_time = None;
+        self.redis.homes.waiting_readers.insert(at);
         ran
     }
 }
