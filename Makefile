@@ -70,7 +70,7 @@ test-full: ## runs `make test` and `make check` with their longest tests at full
 	MERIDIAN_FULL_SIZE=1 $(MAKE) --no-print-directory check
 
 # The targets of `make test-all`. They run one after the other, because most need the whole machine.
-CHECKS ?= demo test-full upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
+CHECKS ?= demo test-full book upgrade-test semver redis-test redis-clients queue-jobs openapi-test backup-test s3-test \
 	expiry-test model mutants sim chaos drill shop soak fuzz install-test clients-test kubernetes-test
 .PHONY: test-all
 test-all: ## runs the demo, `make test-full` and every longer check, and says which failed
@@ -90,8 +90,20 @@ planted-seeds: ## stores a seed for each planted bug, so that `make check` need 
 include tests/tools.mk
 
 .PHONY: docs openapi openapi-test
-docs: .setup ## writes the generated parts of docs/options.md, docs/cli.md and docs/redis.md
+docs: .setup ## writes the generated pages of the manual
 	WRITE_DOCS=1 cargo test --quiet --lib -- manual::
+	WRITE_DOCS=1 cargo test --quiet --test tidy -- reference::
+
+# The site needs only the search of mdBook. It is not optimized, because it would take far longer to compile than it runs.
+MDBOOK_VERSION = 0.5.2
+MDBOOK = $(TOOLS)/mdbook-$(MDBOOK_VERSION)/bin/mdbook
+.PHONY: book
+book: $(MDBOOK) ## builds the manual as a site with search: target/book/index.html
+	"$(MDBOOK)" build docs --dest-dir "$(abspath $(TARGET_DIRECTORY))/book"
+
+$(MDBOOK):
+	cargo install --quiet --locked --debug --config 'profile.dev.debug=false' --no-default-features --features search \
+		--root "$(dir $(@D))" mdbook@$(MDBOOK_VERSION)
 
 openapi: .setup ## writes /openapi.json anew from the types and routes of the API
 	WRITE_OPENAPI=1 cargo test --quiet --lib -- http::routes::openapi
@@ -310,7 +322,7 @@ include tests/kubernetes/kubernetes.mk
 
 TABLE_FAULTS = cut-off,alone,node-cut-off,killed,hangs,disk-lost,loss,slow,narrow,expiry,join,removal
 .PHONY: table
-table: $(ETCD) build ## measures each level and etcd under faults in 6 minutes, for docs/consistency.md
+table: $(ETCD) build ## measures each level and etcd under faults in 6 minutes, for docs/benchmarks.md
 	cargo build --release --quiet --package meridian-chaos
 	$(TARGET_DIRECTORY)/release/meridian-chaos run --out "$(TARGET_DIRECTORY)/table" --etcd "$(ETCD)" \
 		--profile nine --seed 7 --seconds 22 --faults $(TABLE_FAULTS)
