@@ -27,13 +27,13 @@ mod leaders;
 mod levels;
 mod linearizable;
 mod maintenance;
+mod manual;
 mod members;
 mod monitoring;
 mod openapi;
 mod pins;
 mod placement;
 mod placement_moves;
-mod readme;
 mod recipes;
 #[path = "../released/main.rs"]
 mod released;

@@ -2,7 +2,7 @@
 
 use crate::setup::{expect, start};
 use meridian_harness::Scratch;
-use meridian_harness::redis_server::{RedisServer, program};
+use meridian_harness::redis_server::RedisServer;
 use meridian_harness::resp::{Connection, Frame, encode, encode_line};
 
 #[test]
@@ -133,23 +133,5 @@ fn a_client_may_send_a_long_pipeline_before_it_reads() {
     for count in 1..=10_000 {
         assert_eq!(connection.receive().unwrap(), Frame::Integer(count));
         assert_eq!(connection.receive().unwrap().text(), text);
-    }
-}
-
-#[test]
-fn the_commands_in_the_readme_print_what_it_shows() {
-    let scratch = Scratch::new("redis-readme");
-    let cluster = start(&scratch, &["--region=eu", "--region=us"]);
-    let block = include_str!("../../README.md").split("```").find(|block| block.contains("$ redis-cli"));
-    let steps: Vec<&str> = block.unwrap().split("$ redis-cli -p 768").skip(1).collect();
-    assert_eq!(steps.len(), 3);
-    for step in steps {
-        let (line, printed) = step.split_once('\n').unwrap();
-        let (node, words) = line.split_once(' ').unwrap();
-        let port = cluster.nodes[node.parse::<usize>().unwrap()].redis().port().to_string();
-        let options = ["--no-raw", "-h", "127.0.0.1", "-p", &port];
-        let output = program("redis-cli").args(options).args(words.split(' ')).output().unwrap();
-        assert_eq!(output.stdout, printed, "{line}");
-        cluster.wait_converged().unwrap();
     }
 }
