@@ -179,7 +179,7 @@ impl Key {
     }
 
     /// Reads the key on every member, for debugging: cells, dots and version vectors as JSON. See
-    /// `docs/http-api.md`.
+    /// `docs/reference/http.md`.
     pub fn inspect(&self) -> Call<serde_json::Value> {
         let path = kv::inspect_path(&self.0.bucket, &self.0.key);
         Call::new(&self.0.dispatcher, Ok(Request::new(Method::GET, path)), user_json)

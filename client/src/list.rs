@@ -204,7 +204,7 @@ impl Keys {
     }
 
     /// Reads the next page as the JSON that the node sent, with all digits of all numbers. See
-    /// `docs/http-api.md` for its fields.
+    /// `docs/reference/http.md` for its fields.
     ///
     /// # Errors
     /// The same as [`Keys::next_page`]. [`Kind::Invalid`](crate::Kind::Invalid) if [`Keys::next`]

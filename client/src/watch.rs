@@ -237,7 +237,7 @@ impl Watch {
     }
 
     /// Waits for the next change, and returns it as the JSON that the node sent, with all digits of
-    /// all numbers. See `docs/http-api.md` for its fields. Returns `None` for
+    /// all numbers. See `docs/reference/http.md` for its fields. Returns `None` for
     /// [`WatchEvent::Restarted`].
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! `/v1/buckets` as `docs/http-api.md` describes it, on one node and on three.
+//! `/v1/buckets` as `docs/reference/http.md` describes it, on one node and on three.
 
 use meridian_harness::{Cluster, Scratch};
 use meridian_tests::bench::Bench;

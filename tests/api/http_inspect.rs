@@ -1,4 +1,4 @@
-//! `/v1/inspect` as `docs/http-api.md` describes it, on one node and on three.
+//! `/v1/inspect` as `docs/reference/http.md` describes it, on one node and on three.
 
 use meridian_harness::http::Answer;
 use meridian_harness::{Cluster, Deadline, Scratch};

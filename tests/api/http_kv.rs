@@ -1,4 +1,5 @@
-//! `/v1/kv` as `docs/http-api.md` describes it: registers, counters and sets, and every refusal.
+//! `/v1/kv` as `docs/reference/http.md` describes it: registers, counters and sets, and every
+//! refusal.
 
 use meridian_tests::bench::{Bench, spoiled};
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! `GET /v1/kv/{bucket}` as `docs/http-api.md` describes it.
+//! `GET /v1/kv/{bucket}` as `docs/reference/http.md` describes it.
 
 use meridian_harness::{Cluster, Scratch};
 use meridian_tests::bench::{Bench, spoiled};

@@ -1,5 +1,5 @@
-//! The types `multi`, flag, max, min and map as `docs/http-api.md` describes them, with parts of
-//! keys and entity tags. (`http_kv` tests register, counter and set.)
+//! The types `multi`, flag, max, min and map as `docs/reference/http.md` describes them, with parts
+//! of keys and entity tags. (`http_kv` tests register, counter and set.)
 //!
 //! This is one file because it follows one page of the documentation.
 

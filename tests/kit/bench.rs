@@ -1,8 +1,8 @@
 //! A node with a connection, for tests of single requests.
 //!
-//! Every answer is checked against the general rules of `docs/http-api.md`: an error has all fields
-//! of a problem, browsers must not run stored bytes as a page, and answers about keys name the
-//! node.
+//! Every answer is checked against the general rules of `docs/reference/http.md`: an error has all
+//! fields of a problem, browsers must not run stored bytes as a page, and answers about keys name
+//! the node.
 
 use meridian_harness::http::{Answer, Client};
 use meridian_harness::{NodeProcess, Scratch};

@@ -1,4 +1,4 @@
-//! Strong keys, leases and queues as `docs/http-api.md` describes them.
+//! Strong keys, leases and queues as `docs/reference/http.md` describes them.
 
 mod keys;
 mod leases;

@@ -52,7 +52,7 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         member("post /v1/cluster/members/{name}/remove", "removeMember", "Remove nodes from the cluster")
             .takes("accept_loss"),
         member("post /v1/cluster/members/{name}/add", "addMember", "Let a removed node join again"),
-        change("post /v1/cluster/recover", "recover", "Elect a coordinator after most voters were lost")
+        change("post /v1/cluster/recover", "recover", "Elect a leader after most voters were lost")
             .takes("accept_strong_loss"),
         change("post /v1/cluster/accept-loss", "acceptLoss", "Let this node serve without lost data"),
         change("post /v1/cluster/strong/enable", "enableStrong", "Enable strong keys, for good"),
@@ -69,9 +69,9 @@ pub(super) fn cluster() -> Vec<ApiOperation> {
         ApiOperation::new(
             "get /v1/cluster/queues",
             "getQueues",
-            "Show the region and the homes of the queue databases",
+            "Show the region and the Redis primaries of the queue databases",
         )
-        .answers_json(200, "The region, the level and the homes.", "QueueDatabases")
+        .answers_json(200, "The region, the level and the primaries.", "QueueDatabases")
         .fails(&[NotAvailable]),
         change(
             "post /v1/cluster/queues",
@@ -120,7 +120,7 @@ pub(super) fn backups() -> Vec<ApiOperation> {
         ApiOperation::new("put /v1/backups/last", "noteLastBackup", "Tell the metrics of the newest scheduled backup")
             .takes("every age place")
             .answers(204, "Done.", Value::Null),
-        ApiOperation::new("post /v1/restore/settle", "settle", "Let the holders of each shard exchange their data")
+        ApiOperation::new("post /v1/restore/settle", "settle", "Let the replicas of each shard exchange their data")
             .takes("placement consistency timeout")
             .answers_json(200, "The result.", "Settled")
             .fails(&[PlacementUnknown, NotInRegion, LevelUnreachable, Quarantined, OutcomeUnknown]),

@@ -1,6 +1,6 @@
 //! The whole document, and the tests that it is current and complete.
 
-use super::{cluster_routes, fields, key_routes, layout, operation, schemas};
+use super::{cluster_routes, descriptions, fields, key_routes, layout, operation, schemas};
 use crate::http::route::resource;
 use meridian_api::error::Code;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ fn document() -> Value {
             *place = operation.into_json(tag);
         }
     }
-    json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": {"title": "Meridian", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
         "servers": [{"url": "/"}],
@@ -50,7 +50,9 @@ fn document() -> Value {
             "responses": operation::error_responses(),
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": TOKEN}},
         },
-    })
+    });
+    descriptions::add_to(&mut document);
+    document
 }
 
 /// Returns all objects in a value, at any depth.

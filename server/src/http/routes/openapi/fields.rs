@@ -139,8 +139,8 @@ fn of_keys() -> Vec<FieldRow> {
             named("Time"),
             "The maximum age of the answer. Of merging keys, only single reads take it.",
         ),
-        ("stale", flag(), "Reads strong keys from a node's own copy, without a majority."),
-        ("path", named("Pointer"), "Reads one field of a map."),
+        ("stale", flag(), "Reads strong keys from a node's own replica, without a majority."),
+        ("path", named("Pointer"), "Reads one field of a map, or a part of a `json`."),
         ("contains", named("MemberName"), "Asks whether a set has this member."),
         ("member_prefix", text(), "Reads a page of the members or fields that begin with this."),
         ("member", named("MemberName"), "Reads the score and the rank of this member of a sorted set."),
@@ -208,7 +208,7 @@ fn of_cluster() -> Vec<FieldRow> {
             "A placement, or `none` for all other data. A cluster with placements needs it.",
         ),
         ("all.shards", flag(), "Lists all shards, and not only those that differ."),
-        ("region.queues", matching("^[a-z0-9][a-z0-9-]{0,20}$"), "The region of the homes; without it, any."),
+        ("region.queues", matching("^[a-z0-9][a-z0-9-]{0,20}$"), "The region of the Redis primaries."),
         (
             "level.queues",
             json!({"type": "string", "enum": ["quorum", "region_quorum"]}),
@@ -225,9 +225,9 @@ fn of_cluster() -> Vec<FieldRow> {
         (
             "copies",
             matching("^([0-9]+|[^=,]+=[0-9]+(,[^=,]+=[0-9]+)*)$"),
-            "Copies of each shard: `2`, or `eu=3,us=2`.",
+            "Replicas of each shard: `2`, or `eu=3,us=2`.",
         ),
-        ("weights", matching("^[^=,]+=[0-9]+(,[^=,]+=[0-9]+)*$"), "The shares of nodes, like `n1=2,n3=0`."),
+        ("weights", matching("^[^=,]+=[0-9]+(,[^=,]+=[0-9]+)*$"), "The weights of nodes, like `n1=2,n3=0`."),
         (
             "order",
             matching("^(region=)?[a-z0-9][a-z0-9-]{0,20}(,(region=)?[a-z0-9][a-z0-9-]{0,20}){0,4}$"),
@@ -256,7 +256,7 @@ fn in_head() -> Vec<FieldRow> {
             matching("^(new|[A-Za-z0-9_-]{32})$"),
             "The pin of an earlier answer, or `new`. Only its node applies a write that cannot be merged. It needs an `Idempotency-Key`.",
         ),
-        ("Meridian-Session", text(), "The newest session token. The answer is not older than it."),
+        ("Meridian-Session", text(), "The newest session, or empty to begin one. The answer is not older than it."),
         ("Idempotency-Key", matching("^([0-9a-fA-F-]{36}|[0-9]+:[ -~]{1,200})$"), idempotency),
         (
             "If-Match",

@@ -16,6 +16,8 @@ mod key_routes;
 #[cfg(test)]
 mod cluster_routes;
 #[cfg(test)]
+mod descriptions;
+#[cfg(test)]
 mod layout;
 #[cfg(test)]
 mod document;
