@@ -37,7 +37,7 @@ pub(crate) use decoders::DECODERS;
 pub use members::{Member, core_role};
 pub use quic::congestion::CongestionControl;
 pub use quic::endpoint::PEER_SILENCE_MAX;
-pub use streams::status::{StatusDetails, StatusReport, StrongDetails, milliseconds};
+pub use streams::status::{NodeResources, StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use streams::vectors::Vectors;
 pub use table::call::CallStream;
 pub use table::claim::NameClaim;

@@ -1,6 +1,7 @@
 //! The request between peers for the state of a node, as the node itself sees it. The answer is a
 //! frame with a [`StatusReport`] as JSON.
 
+use crate::metrics::process_bytes;
 use crate::node::clock;
 use crate::peers::quic::{frame, saturation};
 use crate::peers::table::claim::NameClaim;
@@ -34,7 +35,7 @@ pub struct StatusReport {
     pub details: StatusDetails,
 }
 
-/// The facts about a node that clients see only as problems and estimates.
+/// The facts about a node that clients see only in other parts of the status, like its problems.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StatusDetails {
@@ -82,6 +83,20 @@ pub struct StatusDetails {
     pub placements: BTreeMap<String, PlacementDetails>,
     /// A placement of which it has data, and that its map lacks.
     pub lost_placement: Option<String>,
+    /// Its memory and its free disk space.
+    pub resources: NodeResources,
+}
+
+/// The memory and the free disk space of a node. A node of an older release tells neither.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeResources {
+    /// Resident memory of the process, in bytes. Only Linux tells it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
+    /// Free space on the disk of the data directory, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
 }
 
 /// The facts about a node's copy of a placement.
@@ -149,6 +164,10 @@ fn details(shared: &PeersState, view: &[PeerView]) -> StatusDetails {
         origins: shared.node.published().replicas.origins_max(),
         placements: membership.placements().into_iter().map(|name| (name.to_string(), copy(name))).collect(),
         lost_placement: lost_placement.map(|name| name.to_string()),
+        resources: NodeResources {
+            memory_bytes: process_bytes("VmRSS:"),
+            disk_free_bytes: shared.data_dir.free_bytes().ok(),
+        },
         damaged_dbs: damaged_dbs.len(),
         map_hash,
         is_admitted,

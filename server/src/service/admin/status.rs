@@ -6,7 +6,7 @@ use super::survey::{Survey, node};
 use super::{advice, leaders, queues, residency};
 use crate::auth::{Caller, Right};
 use crate::metrics;
-use crate::peers::NO_ANSWER;
+use crate::peers::{NO_ANSWER, NodeResources};
 use crate::service::error::ServiceError;
 use crate::service::state::Service;
 use meridian_api::cluster::{Cluster, ClusterVersion, Member, Role, ShardHolders};
@@ -17,7 +17,7 @@ use meridian_core::base::id::NodeId;
 use meridian_core::base::version::FORMAT;
 use meridian_core::cluster::coordinator::Placement;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The answer to a request for the status.
 #[derive(Serialize)]
@@ -35,6 +35,10 @@ pub(crate) struct StatusReply {
     leaders: Leaders,
     queues: QueueDatabases,
     placements: Vec<placements::Placement>,
+    /// The memory and the free disk space of the members that have answered, by their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[cfg_attr(test, schemars(default))]
+    resources: BTreeMap<String, NodeResources>,
 }
 
 impl Service {
@@ -64,6 +68,7 @@ impl Service {
         let leaders = leaders::view(&survey, self.shards);
         let queues = queues::view(&survey);
         let placements = residency::view(&survey);
+        let resources = survey.details.iter().map(|(id, told)| (survey.name(*id), told.resources)).collect();
         let cluster = Cluster {
             cluster: self.peers.cluster().to_string(),
             node: survey.name(self.peers.own()),
@@ -78,7 +83,17 @@ impl Service {
             problems,
             members: survey.members,
         };
-        Ok(StatusReply { cluster, url: None, warnings, version, strong, leaders, queues, placements })
+        Ok(StatusReply {
+            cluster,
+            url: None,
+            warnings,
+            version,
+            strong,
+            leaders,
+            queues,
+            placements,
+            resources,
+        })
     }
 
     /// Returns all metrics as text. Those that count replicas are computed only now.
