@@ -11,11 +11,21 @@ export class ApiError extends Error {
   /**
    * @param {number} status
    * @param {string} message
+   * @param {string} [code] The code of the API's error.
    */
-  constructor(status, message) {
+  constructor(status, message, code = "") {
     super(message);
     this.status = status;
+    this.code = code;
   }
+}
+
+/**
+ * Returns the error for input that the page refuses by itself.
+ * @param {string} message
+ */
+export function invalid(message) {
+  return new ApiError(400, message);
 }
 
 export const access = {
@@ -47,16 +57,22 @@ export function useToken(token) {
   }
 }
 
-/** @typedef {{base?: string, method?: string, body?: string, timeMs?: number}} Options */
+/**
+ * @typedef {object} Options
+ * @property {string} [base]
+ * @property {string} [method]
+ * @property {string | Uint8Array<ArrayBuffer>} [body]
+ * @property {Record<string, string>} [headers]
+ * @property {number} [timeMs]
+ */
 
 /**
  * Sends a request to the page's node, or to the one at `base`. Throws an `ApiError`.
  * @param {string} path A path without the first `/`, because a proxy may add a prefix.
  * @param {Options} [options]
- * @returns {Promise<{headers: Headers, bytes: Uint8Array}>}
+ * @returns {Promise<{headers: Headers, bytes: Uint8Array<ArrayBuffer>}>}
  */
-export async function send(path, { base = "", method = "GET", body, timeMs = TIME_MS_MAX } = {}) {
-  const headers = new Headers(access.token ? { authorization: `Bearer ${access.token}` } : {});
+export async function send(path, { base = "", method = "GET", body, headers, timeMs = TIME_MS_MAX } = {}) {
   const signal = AbortSignal.timeout(timeMs);
   let answer;
   let bytes;
@@ -64,7 +80,7 @@ export async function send(path, { base = "", method = "GET", body, timeMs = TIM
     answer = await fetch(base + path, {
       method,
       body,
-      headers,
+      headers: access.token ? { ...headers, authorization: `Bearer ${access.token}` } : headers,
       signal,
       cache: "no-store",
       redirect: "error",
@@ -77,7 +93,7 @@ export async function send(path, { base = "", method = "GET", body, timeMs = TIM
   // Only a proxy sends errors of another type.
   const isProblem = answer.headers.get("content-type") === "application/problem+json";
   const error = isProblem
-    ? new ApiError(answer.status, describe(parse(bytes)))
+    ? refusal(answer.status, parse(bytes))
     : new ApiError(
         answer.status >= 502 ? 0 : answer.status,
         `The proxy answers with the status ${answer.status}.`,
@@ -142,9 +158,13 @@ function keepDigits(_name, value, context) {
   return isChanged ? Reflect.get(JSON, "rawJSON")(context.source) : value;
 }
 
-/** @param {{title: string, detail: string}} problem */
-function describe({ title, detail }) {
-  return detail.toLowerCase().startsWith(title.toLowerCase()) ? detail : `${title}: ${detail}`;
+/**
+ * @param {number} status
+ * @param {{title: string, detail: string, code: string}} problem
+ */
+function refusal(status, { title, detail, code }) {
+  const hasTitle = detail.toLowerCase().startsWith(title.toLowerCase());
+  return new ApiError(status, hasTitle ? detail : `${title}: ${detail}`, code);
 }
 
 /** Returns the storage of this tab, unless the browser blocks it. */

@@ -150,6 +150,9 @@ function patch(element, view) {
     else if (name === "style") element.style.cssText = String(value ?? "");
     else if (value === undefined || value === false) element.removeAttribute(name);
     else element.setAttribute(name, value === true ? "" : String(value));
+    // An input that the user has touched ignores these two attributes.
+    if (name === "value" && element instanceof HTMLInputElement) element.value = String(value ?? "");
+    if (name === "selected" && value && element instanceof HTMLOptionElement) element.selected = true;
   }
   drawn.set(element, view);
   patchChildren(element, view.children);

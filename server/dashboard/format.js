@@ -79,13 +79,28 @@ export function fromBase64(text) {
   );
 }
 
+/** @param {Uint8Array} bytes */
+export function toBase64(bytes) {
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+}
+
 /**
  * Returns a key as the parameter `key64`.
  * @param {string} key
  */
 export function toKey64(key) {
-  const letters = Array.from(new TextEncoder().encode(key), (byte) => String.fromCharCode(byte));
-  return btoa(letters.join("")).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  return toBase64(new TextEncoder().encode(key))
+    .replaceAll("+", "-")
+    .replaceAll("/", "_")
+    .replaceAll("=", "");
+}
+
+/**
+ * Returns true if a name looks like a bucket, and so cannot change the path of a request.
+ * @param {string} name
+ */
+export function isBucket(name) {
+  return /^([\w-][\w.-]*(@\w\w)?|queue:\d+)$/.test(name);
 }
 
 /**

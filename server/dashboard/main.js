@@ -8,7 +8,11 @@ import { keysPage } from "./keys.js";
 import { overview, verdict } from "./overview.js";
 import { pollStatus, status } from "./status.js";
 
-addEventListener("hashchange", redraw);
+addEventListener("hashchange", () => {
+  redraw();
+  // A narrow window shows one pane at a time, and the new one begins at the top.
+  if (matchMedia("(max-width: 1000px)").matches) scrollTo(0, 0);
+});
 mount(view);
 if (needsToken()) {
   document.querySelector("input")?.focus();
@@ -63,10 +67,10 @@ function tokenView() {
       "p",
       {},
       sentence(
-        "The overview needs the right `monitor`, and keys need `read`. To create such a token, run this at a node:",
+        "The overview needs the right `monitor`, keys need `read`, and edits need `write`. To create a token, run this at a node:",
       ),
     ),
-    h("pre", {}, "meridian token create dashboard --allow monitor,read --ttl 1d --data-dir DIR"),
+    h("pre", {}, "meridian token create dashboard --allow monitor,read,write --ttl 1d --data-dir DIR"),
     h("form.row", { onsubmit }, input, h("button.primary", {}, "Open")),
     failure(access.refusal),
     h("p.note", {}, "The token stays in this tab until you close it. ", isPlain),

@@ -5,7 +5,6 @@ import { caught, get, pauseAfter, send } from "./api.js";
 import { failure, h, redraw, repeat, submitted } from "./dom.js";
 import { faults, isCut, isCutOff, linksOf, setLinks } from "./faults.js";
 import { status } from "./status.js";
-import { readValue, valueView } from "./summary.js";
 import { contentView, typesOf } from "./values.js";
 
 /** @typedef {import("./values.js").Replica} Replica */
@@ -14,7 +13,6 @@ import { contentView, typesOf } from "./values.js";
  * @typedef {object} Shown
  * @property {string} target The bucket and the key, as in a URL.
  * @property {Inspection} [inspection]
- * @property {import("./summary.js").Value} [value]
  * @property {import("./api.js").ApiError} [error]
  * @property {Error} [writeError]
  * @property {boolean} [isPaused] True if only a button reads the key again.
@@ -32,9 +30,6 @@ export function replicasView(target, newType = "register") {
   if (shown?.target !== target || !isOnPage()) shown = follow(target);
   const key = shown;
   const { inspection } = key;
-  const refresh = () => {
-    shown = follow(target, inspection);
-  };
   if (!inspection)
     return h("div.replicas", {}, failure(key.error) || h("p.empty", {}, "Reading the replicas…"));
   const type = inspection.replicas.flatMap(typesOf)[0] ?? newType;
@@ -55,16 +50,29 @@ export function replicasView(target, newType = "register") {
         {},
         `${inspection.replicas.some((replica) => typesOf(replica).length) ? `${type} in ` : ""}shard ${inspection.shard}`,
       ),
-      key.isPaused && h("button", { onclick: refresh }, "Read again"),
+      key.isPaused && h("button", { onclick: rereadReplicas }, "Read again"),
     ),
     failure(key.error ?? key.writeError),
-    key.value && valueView(key.value),
     h(
       "div.copies",
       {},
       names.map((name) => replicaView(key, name, type)),
     ),
   );
+}
+
+/**
+ * Returns a text that changes whenever a replica of a key does, or "" before the first answer.
+ * @param {string} target
+ */
+export function digestsOf(target) {
+  const replicas = shown?.target === target ? shown.inspection?.replicas : undefined;
+  return [...new Set(replicas?.map((replica) => replica.digest))].sort().join();
+}
+
+/** Reads the replicas of the key on the page at once. */
+export function rereadReplicas() {
+  if (shown && isOnPage()) shown = follow(shown.target, shown.inspection);
 }
 
 /**
@@ -79,12 +87,7 @@ function follow(target, inspection) {
     if (!isFirst && (shown !== key || !isOnPage())) return null;
     isFirst = false;
     try {
-      const inspection = await inspect(target);
-      const digests = (/** @type {Inspection | undefined} */ of) => `${of?.replicas.map((it) => it.digest)}`;
-      // A read counts as load, so only a changed key is read again.
-      if (!key.value || digests(inspection) !== digests(key.inspection))
-        key.value = await readValue(target, inspection.replicas);
-      key.inspection = inspection;
+      key.inspection = await inspect(target);
       key.error = undefined;
     } catch (error) {
       key.error = caught(error);
@@ -159,7 +162,10 @@ function replicaView(key, name, type) {
   const isUsable = faults.cuts.has(name);
   const first = key.inspection?.replicas[0];
   const isRepeated = key.inspection?.agree && replica !== first && type !== "counter" && first?.head?.length;
-  const content = isRepeated ? h("p.absent", {}, `Same as at ${first.node}`) : replica && contentView(replica);
+  const isRedis = /^(redis-(\d|1[0-5])\?|queue:)/.test(key.target);
+  const content = isRepeated
+    ? h("p.absent", {}, `Same as at ${first.node}`)
+    : replica && contentView(replica, isRedis);
   return h(
     "section.copy-card",
     { "aria-label": `Replica at ${name}` },

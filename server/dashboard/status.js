@@ -39,6 +39,7 @@ import { caught, get, pauseAfter } from "./api.js";
  * @property {Member[]} members
  * @property {{nodes: Record<string, {build: string | null}>}} version
  * @property {{order: string[], passed_over: string[], witnesses: string[]}} leaders
+ * @property {Record<string, {memory_bytes?: number, disk_free_bytes?: number}>} [resources]
  * @property {{homes: Record<string, number[]>}} [queues]
  * @property {{enabled: boolean, leader: string | null, bytes: number | null}} strong
  */

@@ -1,5 +1,5 @@
-// One strong key: the value that the majority has, and the copies that the page can reach. It is
-// read only on request, because each read counts in the plots.
+// The copies of one strong key that the page can reach. They are read only on request, because each
+// read counts in the plots.
 
 import { caught, send } from "./api.js";
 import { failure, h, redraw } from "./dom.js";
@@ -34,12 +34,17 @@ export function strongView(target) {
   );
 }
 
+/** Makes the next view read the copies again. */
+export function forgetCopies() {
+  shown = undefined;
+}
+
 /** @param {string} target */
 function read(target) {
   const path = `v1/kv/${target}`;
   const nodes = faults.bases.size ? [...faults.bases] : [["the nearest data node", ""]];
   const copies = nodes.map(([name, base]) => copy(`Copy at ${name}`, `${path}&stale=true`, base));
-  return { target, copies: [copy("Majority", path, ""), ...copies] };
+  return { target, copies };
 }
 
 /**

@@ -10,7 +10,9 @@ import { longestLag, status } from "./status.js";
 /** @param {Cluster} cluster */
 export function nodesView(cluster) {
   const builds = new Map(Object.entries(cluster.version.nodes));
+  const resources = new Map(Object.entries(cluster.resources ?? {}));
   const rows = cluster.members.map((member) => {
+    const { memory_bytes, disk_free_bytes } = resources.get(member.name) ?? {};
     const { tone, text } = nodeCondition(member);
     const isData = member.role === "data";
     const roles = [
@@ -28,6 +30,8 @@ export function nodesView(cluster) {
       roles.filter(Boolean).join(", "),
       isData ? `${shards}` : "–",
       isData && member.status ? size(member.status.data_bytes) : "–",
+      memory_bytes === undefined ? "–" : size(memory_bytes),
+      disk_free_bytes === undefined ? "–" : size(disk_free_bytes),
       lagMs >= 0 ? lag(lagMs) : "–",
       member.round_trip_ms === undefined ? "–" : duration(member.round_trip_ms),
       member.address,
@@ -41,6 +45,8 @@ export function nodesView(cluster) {
     "Role",
     "Shards",
     "Data",
+    "Memory",
+    "Free disk",
     "Lag",
     "Round trip",
     "Peer address",

@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { count, fromBase64, hex, size, utf8, visible } from "./format.js";
+import { indent, isJson, isJsonType } from "./json.js";
 import { status } from "./status.js";
 
 /**
@@ -42,6 +43,8 @@ import { status } from "./status.js";
 const CHARACTERS_MAX = 4096;
 /** The same for an element of a collection. */
 const LINE_CHARACTERS_MAX = 200;
+/** Maximum length of JSON that is indented, at each redraw. Longer JSON is shown as it is stored. */
+const INDENTED_CHARACTERS_MAX = 256_000;
 
 /**
  * Returns the types that a key has at a replica. Concurrent writes can give it several.
@@ -58,9 +61,10 @@ export function typesOf(replica) {
 /**
  * Describes what a replica holds.
  * @param {Replica} replica
+ * @param {boolean} isRedis True in the buckets of Redis, where increments add to a stored number.
  * @returns {import("./dom.js").Child[]}
  */
-export function contentView(replica) {
+export function contentView(replica, isRedis) {
   const { head } = replica;
   if (replica.expired) return [h("p.absent", {}, "Expired")];
   if (replica.purging) return [h("p.absent", {}, "Purging a large removal")];
@@ -78,6 +82,7 @@ export function contentView(replica) {
         replica,
         type,
         head.filter((entry) => entry.type === type),
+        isRedis,
       ),
     ]),
     replica.more && h("p.note", {}, "Only the beginning is shown."),
@@ -89,19 +94,27 @@ export function contentView(replica) {
  * Describes the bytes of a value, with a line about them.
  * @param {Uint8Array | string} value The value, or its beginning.
  * @param {{content_type?: string, bytes?: number, truncated?: boolean, hlc?: string}} about
+ * @param {number} [charactersMax]
  */
-export function bytesView(value, { content_type, bytes = 0, truncated, hlc }) {
+export function bytesView(
+  value,
+  { content_type, bytes = 0, truncated, hlc },
+  charactersMax = CHARACTERS_MAX,
+) {
   const decoded = typeof value === "string" ? value : utf8(value);
-  const text = decoded ?? hex(/** @type {Uint8Array} */ (value).subarray(0, CHARACTERS_MAX));
+  // Redis clients store JSON as plain text, so the content type does not decide.
+  const isNested = decoded && decoded.length <= INDENTED_CHARACTERS_MAX && /^\s*[[{]/.test(decoded);
+  const readable = isNested && isJson(decoded) ? indent(decoded) : decoded;
+  const text = readable ?? hex(/** @type {Uint8Array} */ (value).subarray(0, charactersMax));
   const notes = [
     content_type?.split(";")[0],
     size(bytes),
     decoded === undefined && "in hexadecimal",
-    (truncated || text.length > CHARACTERS_MAX) && "only the beginning is shown",
+    (truncated || text.length > charactersMax) && "only the beginning is shown",
     hlc && time(hlc),
   ];
   return [
-    text ? block(text.slice(0, CHARACTERS_MAX)) : h("p.absent", {}, "Empty"),
+    text ? block(text.slice(0, charactersMax)) : h("p.absent", {}, "Empty"),
     h("p.note", {}, notes.filter(Boolean).join(" · ")),
   ];
 }
@@ -110,8 +123,10 @@ export function bytesView(value, { content_type, bytes = 0, truncated, hlc }) {
  * @param {Replica} replica
  * @param {string} type
  * @param {Entry[]} entries
+ * @param {boolean} isRedis
  */
-function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncounted, more, fields = [] }, type, entries) {
+function typeView(replica, type, entries, isRedis) {
+  const { sum = 0, slots = [], members = [], member_count = 0, uncounted, more, fields = [] } = replica;
   if (type === "register" || type === "multi") {
     return entries
       .filter((entry) => entry.wins !== false)
@@ -133,7 +148,7 @@ function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncount
   if (type === "distinct") return [block(`${count(registersIn(fields), "part")} of a HyperLogLog`)];
   if (type === "json") return [block(placeLines(fields).join("\n") || "{}")];
   if (type === "bounded") return rightsView(fields);
-  if (type === "map") return [block(fieldLines(fields).join("\n") || "{}")];
+  if (type === "map") return [block(fieldLines(fields, isRedis).join("\n") || "{}")];
   const counted = () => withFractions(JSON.stringify(sum), slots);
   return [h("p.number", {}, type === "counter" ? counted() : merged(type, entries))];
 }
@@ -146,7 +161,10 @@ function typeView({ sum = 0, slots = [], members = [], member_count = 0, uncount
  */
 function byPath(type, entries) {
   const live = entries.filter(({ of, spent, wins }) => of === type && !spent && wins !== false);
-  return [...new Set(live.map(({ path = "" }) => path))].map((path) => [path, live.filter((it) => it.path === path)]);
+  return [...new Set(live.map(({ path = "" }) => path))].map((path) => [
+    path,
+    live.filter((it) => it.path === path),
+  ]);
 }
 
 /**
@@ -156,7 +174,10 @@ function byPath(type, entries) {
 function rightsView(entries) {
   const owners = byPath("bounded", entries);
   const lines = owners.map(([path, slots]) => `${nameOfMember(path.slice(1))}: ${merged("counter", slots)}`);
-  const value = merged("counter", owners.flatMap(([, slots]) => slots));
+  const value = merged(
+    "counter",
+    owners.flatMap(([, slots]) => slots),
+  );
   return [h("p.number", {}, value), h("p.note", {}, `Rights: ${lines.sort().join(", ") || "none"}`)];
 }
 
@@ -170,10 +191,17 @@ function nameOfMember(id) {
  * @param {Entry[]} entries
  */
 function placeLines(entries) {
-  return byPath("json", entries).map(([path, parts]) => {
+  const places = byPath("json", entries);
+  const lines = places.map(([path, parts]) => {
     const kinds = ["register", "counter"].map((type) => parts.filter((part) => part.type === type));
     const texts = kinds.filter((some) => some.length).map((some) => merged(some[0].type, some));
     return `${visible(path)}: ${texts.join(" + ")}`;
+  });
+  // An object has a row of its own, which adds nothing to the rows of its content.
+  return lines.filter((line, at) => {
+    const [path] = places[at];
+    const isParent = path === "/" || places.some(([other]) => other.startsWith(`${path}/`));
+    return !(isParent && line.endsWith(": {}"));
   });
 }
 
@@ -207,7 +235,9 @@ function scoreLines(entries, isPart) {
     if (of !== "sorted" || spent || wins === false) continue;
     // The slot without a decimal takes back increments that several nodes took.
     const ofSlot = () => Number(decimal ?? Number(JSON.stringify(value)) / 1e17);
-    const part = wins ? parseFloat(new TextDecoder().decode(bytesOf(value)).replace("inf", "Infinity")) : ofSlot();
+    const part = wins
+      ? parseFloat(new TextDecoder().decode(bytesOf(value)).replace("inf", "Infinity"))
+      : ofSlot();
     const member = path.slice(1).replaceAll("~1", "/").replaceAll("~0", "~");
     scores.set(member, (scores.get(member) ?? 0) + part);
   }
@@ -217,7 +247,7 @@ function scoreLines(entries, isPart) {
 }
 
 /**
- * Returns a member of a sorted set on one line.
+ * Returns a member or the name of a field on one line.
  * @param {string} member Its text in JSON.
  */
 export function memberText(member) {
@@ -229,7 +259,7 @@ export function memberText(member) {
  * Returns the beginning of an element on one line.
  * @param {Uint8Array} bytes
  */
-function shortText(bytes) {
+export function shortText(bytes) {
   // The name of a long member ends with a hash, and the cut may divide a character.
   const cuts = [1000, 999, 998, 997].flatMap((length) => utf8(bytes.subarray(0, length)) ?? []);
   const text = cuts[0] ?? hex(bytes.subarray(0, LINE_CHARACTERS_MAX));
@@ -259,7 +289,7 @@ function elementLines(type, entries) {
  */
 function netstrings(bytes) {
   const words = [];
-  for (let at = 0, colon; (colon = bytes.indexOf(0x3a, at)) > at; ) {
+  for (let at = 0, colon; (colon = bytes.indexOf(0x3a, at)) > at;) {
     const end = colon + 1 + Number(new TextDecoder().decode(bytes.subarray(at, colon)));
     if (!(end > colon)) break;
     words.push(bytes.subarray(colon + 1, end));
@@ -284,17 +314,25 @@ function bytesOf(value) {
 /**
  * Returns a line for each field of a map that has a value.
  * @param {Entry[]} entries
+ * @param {boolean} isRedis
  */
-function fieldLines(entries) {
+function fieldLines(entries, isRedis) {
   /** @type {Map<string, Entry[]>} */
   const fields = new Map();
   for (const entry of entries.filter(({ type, of }) => type !== "map" && type !== "expiry" && !of)) {
     const name = `${entry.type} ${entry.path}`;
     fields.set(name, [...(fields.get(name) ?? []), entry]);
   }
-  return [...fields.values()].map(
-    (field) => `${visible(field[0].path ?? "")}: ${merged(field[0].type, field)}`,
-  );
+  return [...fields.values()].flatMap((field) => {
+    const { type, path = "" } = field[0];
+    const text = merged(type, field);
+    const increments = isRedis && fields.has(`register ${path}`) && fields.get(`counter ${path}`);
+    if (!increments) return `${visible(path)}: ${text}`;
+    // A number that was set and then incremented is one field.
+    if (type === "counter") return [];
+    const added = merged("counter", increments);
+    return `${visible(path)}: ${added === "0" ? text : `${text.replace(/^"([^"]*)"$/, "$1")} + ${added}`}`;
+  });
 }
 
 /**
@@ -312,7 +350,8 @@ function merged(type, entries) {
     return texts.map((text) => (text.length > 200 ? `${text.slice(0, 200)}…` : text)).join(" | ");
   }
   const numbers = texts.map(BigInt).sort((one, other) => Number(one - other));
-  if (type === "counter") return withFractions(`${numbers.reduce((sum, number) => sum + number, 0n)}`, entries);
+  if (type === "counter")
+    return withFractions(`${numbers.reduce((sum, number) => sum + number, 0n)}`, entries);
   return `${numbers.at(type === "max" ? -1 : 0)}`;
 }
 
@@ -325,8 +364,8 @@ function stored({ value, content_type = "", truncated, bytes }) {
   if (typeof value === "string") {
     return truncated || new TextEncoder().encode(value).length === bytes ? value : JSON.stringify(value);
   }
-  const isBinary = truncated || !/^\s*(application\/|[^;]*\+)json\s*(;|$)/i.test(content_type);
-  return isBinary ? fromBase64(value.base64) : JSON.stringify(value, null, 2);
+  const isBinary = truncated || !isJsonType(content_type);
+  return isBinary ? fromBase64(value.base64) : JSON.stringify(value);
 }
 
 /** @param {string} text */

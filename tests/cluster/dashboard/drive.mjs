@@ -5,13 +5,15 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { connect } from "node:net";
+import { edits } from "./edit.mjs";
+import { button, enter, HOSTILE, open, sees, valueCard } from "./page.mjs";
 import { stage } from "./stage.mjs";
 
 const [browser, directory, address] = process.argv.slice(2);
-const HOSTILE = `<img src=x onerror="window.ran=1"></pre><script>window.ran=1</script>`;
 
 await stage({ browser, directory, address }, async (scene) => {
   const { page, nodes, call } = scene;
+  page.setDefaultTimeout(60_000);
   const errors = [];
   const origins = new Set(nodes.map((node) => node.http));
   // The browser itself logs each failed request. A step names those that it expects.
@@ -38,12 +40,14 @@ await stage({ browser, directory, address }, async (scene) => {
   for (const [step, failures] of [
     [entersTokens, /status of 40[13]/],
     [divergesAndMerges],
-    [browsesKeys, /status of 422/],
+    [browsesKeys],
     [plotsTheLoadAlone],
     [showsRedis],
     [showsPlacements],
     [runsNoStoredValue, /Trusted|sandboxed|Content Security Policy/],
-    [worksBehindAProxyWithHostileNames],
+    // A read of a key that one step has deleted may fail during the next step.
+    ...edits.map((step) => [step, /status of (403|404|409|412)/]),
+    [onlyReadsBehindAProxyWithHostileNames, /status of 403/],
     // The error depends on how far a request has got when its node is killed.
     [namesKilledNodes, /^Failed to load resource: net::ERR_/],
   ]) {
@@ -56,24 +60,8 @@ await stage({ browser, directory, address }, async (scene) => {
   }
 });
 
-function sees(within, text) {
-  return within
-    .getByText(text, { exact: typeof text === "string" })
-    .first()
-    .waitFor();
-}
-
-function button(page, name) {
-  return page.getByRole("button", { name });
-}
-
 function replica(page, name) {
   return page.getByRole("region", { name: `Replica at ${name}` });
-}
-
-async function enter(page, token) {
-  await page.locator("input[type=password]:focus").fill(token);
-  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
 }
 
 /** Reaches an element with the tab key alone, and presses Enter. */
@@ -118,15 +106,26 @@ async function divergesAndMerges({ page }) {
   await sees(page, "Healthy");
 }
 
-async function browsesKeys({ page, call }) {
+async function storeKeys(call) {
   await call("PUT", `v1/kv/b/${encodeURIComponent(HOSTILE)}`, HOSTILE, { "content-type": "text/html" });
   await call("PUT", "v1/kv/b?key64=_wA", new Uint8Array([0xff, 0xfe]));
   await call("PUT", "v1/kv/b/huge", "x".repeat(900_000));
   await call("POST", "v1/kv/b/map", '{"path":["n"],"op":"increment","by":9007199254740993}');
-  for (const op of [{ op: "score", value: 0.1 }, { op: "increment", by: 0.2 }])
+  for (const op of [
+    { op: "score", value: 0.1 },
+    { op: "increment", by: 0.2 },
+  ])
     await call("POST", "v1/kv/b/top", JSON.stringify({ ...op, member: `a/${HOSTILE}` }));
-  await call("POST", "v1/kv/b/feed", JSON.stringify({ op: "push", value: HOSTILE, content_type: "text/plain" }));
-  await call("POST", "v1/kv/b/journal", JSON.stringify({ op: "append", id: "7-1", fields: { "a:": HOSTILE } }));
+  await call(
+    "POST",
+    "v1/kv/b/feed",
+    JSON.stringify({ op: "push", value: HOSTILE, content_type: "text/plain" }),
+  );
+  await call(
+    "POST",
+    "v1/kv/b/journal",
+    JSON.stringify({ op: "append", id: "7-1", fields: { "a:": HOSTILE } }),
+  );
   await call("POST", "v1/kv/b/visitors?type=distinct", '{"op":"add","members":["ada"]}');
   await call("POST", "v1/kv/b/stock?type=bounded&consistency=all", '{"op":"increment","by":6}');
   await call("PATCH", "v1/kv/b/profile", JSON.stringify({ a: { [HOSTILE]: 1 } }));
@@ -134,10 +133,21 @@ async function browsesKeys({ page, call }) {
   const names = ["\ufffdbase64:_wA", "W".repeat(6000), ...Array.from({ length: 200 }, (_, n) => `e${n}`)];
   const scores = names.map((member, at) => ({ op: "score", member, value: -at }));
   await call("POST", "v1/kv/b/ranking", JSON.stringify({ ops: scores }));
-  const pushes = Array(550).fill({ bucket: "b", key: "pushed", type: "json", op: "push", path: [], value: 7 });
+  const pushes = Array(550).fill({
+    bucket: "b",
+    key: "pushed",
+    type: "json",
+    op: "push",
+    path: [],
+    value: 7,
+  });
   for (let half = 0; half < 2; half++) await call("POST", "v1/batch", JSON.stringify({ ops: pushes }));
   await call("PUT", "v1/kv/queue:16/job", "mail");
   await call("PUT", "v1/kv/strong.b/k?timeout=20s", HOSTILE);
+}
+
+async function browsesKeys({ page, call }) {
+  await storeKeys(call);
   await tabTo(page, page.getByRole("link", { name: "Keys" }));
   await button(page, "Refresh the buckets").click();
   await tabTo(page, page.getByRole("link", { name: /^b 12 keys/ }));
@@ -157,19 +167,19 @@ async function browsesKeys({ page, call }) {
     await sees(replica(page, "n1"), shown);
     await sees(replica(page, "n2"), "Same as at n1");
   }
-  const value = page.getByRole("region", { name: "Value" });
+  const value = valueCard(page);
   await sees(value, "About 1 member");
   await page.getByRole("link", { name: "pushed" }).click();
   await sees(value, /\[\s*7,\s*7,/);
   await page.getByRole("link", { name: "ranking" }).click();
-  await sees(value, /202 members. The highest scores:\s+ff 00: 0\s+W{200}…: -1\s+e0: -2/);
+  await sees(value, /ff 000.*W{200}…-1.*e0-2.*202 elements in all/);
   await sees(replica(page, "n1"), /W{200}…: -1\s+e0: -2\s+e1: -3\s+e10: -12/);
   await page.getByRole("link", { name: /^queue:16/ }).click();
   await page.getByRole("link", { name: /^job register/ }).click();
   await sees(replica(page, "n1"), "mail");
   await page.getByRole("link", { name: /^strong\.b/ }).click();
   await page.getByRole("link", { name: /^k register/ }).click();
-  await sees(page.getByRole("region", { name: "Majority" }), HOSTILE);
+  await sees(value, HOSTILE);
   assert.equal(await page.evaluate(() => window.ran), undefined);
 }
 
@@ -177,7 +187,7 @@ async function browsesKeys({ page, call }) {
 async function readsOut(page, sinceMs, text) {
   let back = 0;
   const plot = page.getByRole("slider", { name: "Requests per second" });
-  for (const end = Date.now() + 60_000; !text.test(await plot.getAttribute("aria-valuetext")); ) {
+  for (const end = Date.now() + 60_000; !text.test(await plot.getAttribute("aria-valuetext"));) {
     assert(Date.now() < end, `no point has ${text}`);
     back = back * 5_000 > Date.now() - sinceMs ? 0 : back + 1;
     await plot.press(back === 0 ? "End" : "ArrowLeft");
@@ -217,10 +227,10 @@ async function showsRedis({ page, address, nodes, tokens }) {
   await sees(slowest.getByRole("row").filter({ hasText: "Redis" }), `redis-0/${HOSTILE}`);
   for (const [key, value, part] of [
     ["visits", "8", "3"],
-    ["user", '{"visits":"6"}', /visits: 1/],
+    ["user", "6", /^\/visits: 5 \+ 1$/],
   ]) {
-    await page.goto(`${address}#keys?bucket=redis-0&key64=${Buffer.from(key).toString("base64url")}`);
-    await sees(page.getByRole("region", { name: "Value", exact: true }), value);
+    await open(page, address, "redis-0", key);
+    await sees(valueCard(page), value);
     await sees(replica(page, "n1"), part);
   }
 }
@@ -254,16 +264,20 @@ async function runsNoStoredValue({ page, address, call, tokens }) {
 }
 
 /** The proxy adds a prefix and changes `Host`. It also forges names, which no node would accept. */
-async function worksBehindAProxyWithHostileNames({ page, address, tokens, origins }) {
+async function onlyReadsBehindAProxyWithHostileNames({ page, address, tokens, origins }) {
   const proxy = createServer((asked, answer) => {
     const headers = { ...asked.headers, host: "localhost" };
-    const passed = request(address + asked.url.slice("/db/".length), { headers }, async (got) => {
-      const forged = JSON.stringify(HOSTILE);
-      const text = Buffer.concat(await got.toArray()).toString();
-      delete got.headers["content-length"];
-      answer.writeHead(got.statusCode, got.headers).end(text.replace(/"(n2|ap)"/g, forged));
-    });
-    passed.end();
+    const passed = request(
+      address + asked.url.slice("/db/".length),
+      { headers, method: asked.method },
+      async (got) => {
+        const forged = JSON.stringify(HOSTILE);
+        const text = Buffer.concat(await got.toArray()).toString();
+        delete got.headers["content-length"];
+        answer.writeHead(got.statusCode, got.headers).end(text.replace(/"(n2|ap)"/g, forged));
+      },
+    );
+    asked.pipe(passed);
   });
   await once(proxy.listen(Number(new URL(address).port) + 50, "127.0.0.1").unref(), "listening");
   const origin = `http://127.0.0.1:${proxy.address().port}`;
@@ -272,6 +286,11 @@ async function worksBehindAProxyWithHostileNames({ page, address, tokens, origin
   await enter(page, tokens.admin);
   await page.getByRole("cell", { name: HOSTILE }).nth(1).waitFor();
   assert.deepEqual(await page.evaluate(() => [document.images.length, window.ran]), [1, undefined]);
+  await open(page, `${origin}/db/`, "e", "tags");
+  await sees(page.getByRole("note"), `--http-cors-origins ${origin}`);
+  await sees(valueCard(page), "jazz");
+  assert.deepEqual(await valueCard(page).getByRole("button").allTextContents(), ["Refresh"]);
+  assert.equal(await page.getByRole("link", { name: "New key" }).count(), 0);
   await page.goto(address);
   await sees(page, "Healthy");
 }
