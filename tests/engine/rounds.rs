@@ -16,6 +16,7 @@ use meridian_core::node::{
     AtomicBatch, Condition, Input, Level, Operation, Output, Request, RoundStart, RoundTicket, Wait,
 };
 use meridian_core::replica::write::WriteRequest;
+use meridian_core::store::storage::Space;
 use meridian_core::types::Refusal;
 use meridian_redis::reply::Reply;
 use meridian_tests::lab::{Lab, Nobody, SHARD, bucket, increment, key, node_id};
@@ -240,6 +241,19 @@ fn no_purge_deletes_a_key_that_an_open_round_keeps() {
         pass(lab, 5_000, &[]);
         assert_eq!(run(lab, homes(lab)[0], "EXISTS k").replies, [bug.is_none().into()]);
     }
+}
+
+/// A holder that has left may have a round that keeps the key, and return before the next home.
+#[test]
+fn no_purge_deletes_a_key_between_a_change_of_the_majority_and_the_next_home() {
+    let lab = &mut with_home(5, None);
+    run(lab, 0, "SET k v PX 5000");
+    let heads = lab.rows(0, Space::Head).len();
+    set_majority(lab, &[0, 1, 2, 3, 4], &QueueMajority::All, 1);
+    pass_losing(lab, 30_000, |_, _, message| matches!(message, Message::Promise(_)));
+    assert_eq!(lab.rows(0, Space::Head).len(), heads);
+    pass(lab, 15_000, &[]);
+    assert_eq!(lab.rows(0, Space::Head).len(), heads - 1);
 }
 
 #[test]

@@ -160,6 +160,13 @@ impl QueueHomes {
         self.shards.get_mut(&shard).into_iter().for_each(|election| election.want(now_ms));
     }
 
+    /// True if a shard has had rounds, but none since its holders or their majority changed. A node
+    /// that has left may then return with a round, and the next home would commit that.
+    pub(crate) fn lacks_opening(&self, shard: ShardId, membership: &Membership) -> bool {
+        let term = self.shards.get(&shard).map(|election| election.rounds.vote.round().id.term);
+        term.is_some_and(|term| term.number > 0 && term.rule < scope_of(membership, shard).rule())
+    }
+
     /// True if this node may write to the queue databases of a shard.
     pub(crate) fn admits(&self, shard: ShardId, now_ms: u64) -> bool {
         let is_in_round = self.draft.as_ref().is_some_and(|it| it.shard == shard && it.before.is_some());

@@ -111,6 +111,11 @@ impl Node {
 
     /// Begins the next phase of a round, after the wait of the present one has ended.
     pub(crate) fn advance_purge(&mut self, shard: ShardId) {
+        // A round that no present holder knows of may keep a key. A new home rules that round out.
+        if self.homes.lacks_opening(shard, &self.membership) {
+            self.homes.want(shard, self.stepped_ms);
+            return self.end_purge(shard);
+        }
         let state = &mut self.shards[shard];
         let Some(round) = &mut state.purges.round else { return };
         let (phase, until) = match round.phase {
