@@ -176,9 +176,11 @@ impl Node {
         let own = self.key_window.times(&self.shards);
         let Some((times, covered_ms)) = times_of_all(now, own, &self.polls, &self.membership) else { return };
         let Some(settled_ms) = self.key_window.advance(now, times, covered_ms) else { return };
-        // A sole data node settles even a floor that lies in the future. A node that returns to it
-        // still takes the keys of the last day, and needs their receipts.
-        let settled_ms = settled_ms.min(self.cluster_time(now).0.saturating_sub(self.key_window.window_ms));
+        // Floors in the future can be settled too. They fall again, and then the keys of the last
+        // day need their receipts. A single clock must run for an hour before it names that day.
+        let is_proven = !self.cluster_clock.is_unproven(now, self.key_window.window_ms / 24);
+        let Some(time) = self.agreed_time(now).filter(|_| is_proven) else { return };
+        let settled_ms = settled_ms.min(time.0.saturating_sub(self.key_window.window_ms));
         for shard in self.shards.ids() {
             if self.holds(shard) && self.membership.holders_before(shard) == 0 {
                 self.shards[shard].forgets_to = Some(settled_ms);
