@@ -35,6 +35,8 @@ struct Acknowledged {
     by: usize,
     lineage: Lineage,
     dot: Dot,
+    /// True if the shard had moved away from the node, which then keeps the write for the holders.
+    is_kept: bool,
 }
 
 /// A request that waits for a level.
@@ -51,9 +53,11 @@ struct OpenWait {
 impl Simulation {
     /// Takes note of a write that a node has acknowledged. Some of them have the level `quorum`.
     pub(super) fn promise(&mut self, at: usize, shard: ShardId, dot: Dot) {
-        let lineage = self.machines[at].map().lineage;
+        let ClusterMap { lineage, epoch, .. } = *self.machines[at].map();
+        let holders = self.decisions.maps_since(lineage, epoch).last().and_then(|map| map.holders(shard));
+        let is_kept = holders.is_some_and(|holders| !holders.contains(node_id(at)));
         let acknowledged = self.promises.acknowledged.entry(shard).or_default();
-        acknowledged.push(Acknowledged { at_us: self.now_us, by: at, lineage, dot });
+        acknowledged.push(Acknowledged { at_us: self.now_us, by: at, lineage, dot, is_kept });
         if acknowledged.len().is_power_of_two() {
             acknowledged.retain(|write| self.machines.iter().any(|machine| !machine.has(shard, write.dot)));
         }
@@ -197,6 +201,7 @@ impl Simulation {
             let is_missing = |write: &&Acknowledged| {
                 let is_covered = write.at_us < covered_us
                     && node_id(write.by) == *peer
+                    && !write.is_kept
                     && (!may_move || write.lineage == map.lineage);
                 is_covered && !machine.has(shard, write.dot) && is_held(&write.dot)
             };
