@@ -7,6 +7,7 @@ mod abuse;
 mod backup;
 mod bounded;
 mod cli;
+mod cli_guesses;
 mod contents;
 mod documents;
 mod edit;

@@ -1,6 +1,7 @@
 //! Parsers for the arguments of client commands: keys, buckets, members, paths. They run before
 //! anything is sent.
 
+use crate::CliError;
 use crate::http::{self, pointer};
 use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches};
@@ -23,6 +24,14 @@ pub(super) struct KeyArg {
 pub(super) enum DeleteArg {
     Key(KeyArg),
     Bucket(Bucket),
+}
+
+/// The argument `BUCKET[/PREFIX]` of `ls` and `watch`.
+#[derive(Clone, Debug)]
+pub(super) struct ScopeArg {
+    pub(super) bucket: Bucket,
+    /// The beginning of the keys, which may be empty.
+    pub(super) prefix: Vec<u8>,
 }
 
 /// The argument of `--path`: a field of a map.
@@ -64,6 +73,24 @@ pub(super) fn flag(matches: &ArgMatches, name: &str) -> bool {
     one::<bool>(matches, name).unwrap_or_default()
 }
 
+/// Returns the argument `BUCKET` of `ls` or `watch`, with the prefix after its slash or that of
+/// `--prefix`.
+///
+/// # Errors
+/// Both prefixes are given.
+pub(super) fn given_scope(matches: &ArgMatches) -> Result<Option<ScopeArg>, CliError> {
+    let Some(mut scope) = one::<ScopeArg>(matches, "BUCKET") else { return Ok(None) };
+    if let Some(prefix) = one::<OsString>(matches, "prefix") {
+        if !scope.prefix.is_empty() {
+            return Err(CliError::Usage(
+                "the prefix is given twice: after the bucket, and with --prefix".into(),
+            ));
+        }
+        scope.prefix = prefix.as_bytes().to_vec();
+    }
+    Ok(Some(scope))
+}
+
 // -- parsing arguments ----------------------------------------------------------------------------
 
 /// Parses `BUCKET/KEY`.
@@ -85,12 +112,20 @@ pub(super) fn key_or_bucket(text: OsString) -> Result<DeleteArg, String> {
     }
 }
 
+/// Parses `BUCKET`, `BUCKET/` or `BUCKET/PREFIX`.
+pub(super) fn scope(text: OsString) -> Result<ScopeArg, String> {
+    let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'/');
+    let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
+    if name.contains('*') {
+        return Err("`*` is not a wildcard: `meridian ls` lists the buckets, and `meridian ls users/4` the keys of `users` that start with 4".into());
+    }
+    Ok(ScopeArg { bucket: bucket(&name)?, prefix: parts.next().unwrap_or_default().to_vec() })
+}
+
 /// Parses the name of a bucket.
 pub(super) fn bucket(text: &str) -> Result<Bucket, String> {
     if text.contains('/') {
-        return Err(
-            "expected the name of a bucket without a key, like users; `ls` and `watch` take --prefix".into(),
-        );
+        return Err("expected the name of a bucket without a key, like users".into());
     }
     Bucket::new(text).map_err(|error| error.to_string())
 }

@@ -1,9 +1,10 @@
 //! `meridian batch`: sends a batch of operations from standard input, and prints the results.
 
-use super::terminal::{Format, escape_line, on_one_line};
+use super::table::{Cell, Column, TextTable};
+use super::terminal::{Format, Terminal, on_one_line};
 use super::{CliError, Environment, connect, key, pins};
 use clap::{ArgMatches, Command};
-use meridian_api::batch::{BATCH, BatchResults};
+use meridian_api::batch::{BATCH, BatchResults, OperationResult};
 use meridian_api::level::Unconfirmed;
 use meridian_api::strong::TransactionResults;
 use meridian_client::{Method, Request};
@@ -17,7 +18,8 @@ pub(super) fn command() -> Command {
             "Examples:\n  \
              meridian batch < operations.json\n  \
              echo '{\"ops\":[{\"bucket\":\"users\",\"key\":\"42\",\"delete\":true}]}' | meridian batch\n\n\
-             With \"atomic\":true, all operations apply or none, and the batch can have a level.",
+             With \"atomic\":true, all operations apply or none, and the batch can have a level.\n\
+             A read of a collection that is too large for one answer fails with `page_required`.",
         )
         .arg(key::consistency());
     connect::with_arguments(command)
@@ -39,18 +41,30 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         eprintln!("{message}: {acks} of {wanted} nodes have the batch, and the others get it later");
     }
     let (results, failed) = results(&answer.body)?;
-    let format = environment.format(matches);
-    for result in &results {
-        let json = on_one_line(result);
-        let line = if format == Format::Json { json } else { escape_line(&json) };
-        if !environment.write(line + "\n")? {
-            break;
-        }
-    }
+    let output = match environment.format(matches) {
+        Format::Json => results.iter().map(|result| on_one_line(result) + "\n").collect(),
+        Format::Text(terminal) => table(&results, terminal)?,
+    };
+    environment.write(output)?;
     match failed {
         0 => Ok(()),
         failed => Err(CliError::Failed(format!("{failed} of {} operations failed", results.len()))),
     }
+}
+
+/// Returns a table with the number of each operation, and its value or error.
+fn table(results: &[String], terminal: Terminal) -> Result<String, CliError> {
+    let mut rows = Vec::new();
+    for (at, json) in results.iter().enumerate() {
+        let result: OperationResult =
+            serde_json::from_str(json).map_err(|_| CliError::unexpected_response())?;
+        let value = result.value.map(|value| on_one_line(value.get()));
+        let text = result.detail.or(value).unwrap_or_default();
+        let status = result.code.unwrap_or_else(|| "ok".into());
+        rows.push(vec![Cell::new(&(at + 1).to_string()), Cell::new(&status), Cell::new(&text)]);
+    }
+    let columns = vec![Column::right("#"), Column::left("STATUS"), Column::left("RESULT")];
+    Ok(TextTable::new(terminal, columns).lines(rows))
 }
 
 /// Returns the JSON of each result, and the number of operations that have failed.

@@ -3,22 +3,25 @@
 
 use super::args::{self, one};
 use super::table::{Cell, Column, TextTable};
-use super::terminal::Format;
-use super::{CliError, Environment, admin};
-use clap::builder::styling::AnsiColor;
+use super::terminal::{Format, Terminal};
+use super::{CliError, Environment, admin, contents};
 use clap::{Arg, ArgMatches, Command};
 use meridian_api::{input, ttl};
 use meridian_client::{Client, Policy};
 use meridian_core::base::name::Bucket;
 use serde::Serialize;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
     let name = || {
         Arg::new("BUCKET").required(true).help("Name of the bucket, like users").value_parser(args::bucket)
     };
-    let list = Command::new("list").about("Lists the buckets that have a policy");
+    let list = Command::new("list").alias("ls").about("Lists the buckets with their policies").after_help(
+        "A terminal gets all buckets that have keys or a policy. With --json or in a pipe, only those\n\
+         with a policy are listed: `meridian ls` lists those with keys.",
+    );
     let show = Command::new("show").about("Prints the policy of a bucket").arg(name());
     let default =
         Arg::new("DEFAULT").value_name("OPERATION=TYPE").num_args(1..).required_unless_present("ttl");
@@ -56,7 +59,10 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     let client = admin::access(matches, &environment).await?.client(matches, &environment)?;
     let format = environment.format(matches);
     if verb == "list" {
-        return list(&client, format, &mut environment).await;
+        return match format {
+            Format::Json => list_policies(&client, &mut environment).await,
+            Format::Text(terminal) => environment.write(overview(&client, terminal).await?).map(drop),
+        };
     }
     let name = one::<Bucket>(matches, "BUCKET").expect("clap requires it");
     let bucket = client.bucket(name.as_str());
@@ -81,34 +87,67 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     environment.write(output + "\n").map(|_| ())
 }
 
-async fn list(client: &Client, format: Format, environment: &mut Environment<'_>) -> Result<(), CliError> {
+async fn list_policies(client: &Client, environment: &mut Environment<'_>) -> Result<(), CliError> {
     let mut policies = client.policies();
-    let mut table = match format {
-        Format::Json => None,
-        Format::Text(terminal) => {
-            Some(TextTable::new(terminal, vec![Column::left("BUCKET"), Column::truncated("DEFAULTS")]))
-        }
-    };
-    let mut is_empty = true;
     while let Some(page) = policies.next_page().await? {
-        is_empty &= page.is_empty();
-        let output = match &mut table {
-            None => page.iter().map(|(name, policy)| PolicyJson::new(name, policy).json() + "\n").collect(),
-            Some(_) if page.is_empty() => String::new(),
-            Some(table) => table.lines(page.iter().map(row).collect()),
-        };
-        if !environment.write(output)? {
-            return Ok(());
+        let lines: String =
+            page.iter().map(|(name, policy)| PolicyJson::new(name, policy).json() + "\n").collect();
+        if !environment.write(lines)? {
+            break;
         }
-    }
-    if is_empty && table.is_some() {
-        environment.write("no bucket has a policy\n")?;
     }
     Ok(())
 }
 
-fn row((name, policy): &(String, Policy)) -> Vec<Cell> {
-    vec![Cell::new(name).painted(AnsiColor::Cyan), Cell::new(&defaults(policy, " "))]
+/// Returns a table of the buckets that have keys or a policy.
+async fn overview(client: &Client, terminal: Terminal) -> Result<String, CliError> {
+    let mut policies = BTreeMap::new();
+    let mut pages = client.policies();
+    while let Some(page) = pages.next_page().await? {
+        policies.extend(page);
+    }
+    let mut rows = BTreeMap::new();
+    // A token may be allowed to read the policies, and not the keys.
+    let is_counted = match add_sizes(client, &mut rows).await {
+        Ok(is_complete) => is_complete,
+        Err(error) => {
+            eprintln!("meridian: warning: cannot list the buckets that hold keys: {error}");
+            false
+        }
+    };
+    for name in policies.keys() {
+        let cells = if is_counted { [name.as_str(), "0", "0 B"] } else { [name.as_str(), "?", "?"] };
+        rows.entry(name.clone()).or_insert_with(|| cells.map(Cell::new).into());
+    }
+    if rows.is_empty() {
+        let text =
+            if is_counted { "no buckets: the first `meridian put` creates one\n" } else { "no policies\n" };
+        return Ok(text.into());
+    }
+    for (name, row) in &mut rows {
+        row.push(Cell::new(&policies.get(name).map_or("none".into(), |policy| defaults(policy, " "))));
+    }
+    let columns = vec![
+        Column::left("BUCKET"),
+        Column::right("KEYS"),
+        Column::right("SIZE"),
+        Column::truncated("POLICY"),
+    ];
+    Ok(TextTable::new(terminal, columns).lines(rows.into_values().collect()))
+}
+
+/// Adds a row for each bucket that holds keys. Returns false if a placement cannot be reached.
+async fn add_sizes(client: &Client, rows: &mut BTreeMap<String, Vec<Cell>>) -> Result<bool, CliError> {
+    let mut buckets = client.buckets();
+    while let Some(page) = buckets.next_page().await? {
+        rows.extend(page.iter().map(|size| (size.bucket.clone(), contents::row(size))));
+    }
+    let mut is_complete = true;
+    for name in buckets.unreachable() {
+        contents::warn_unreachable(name);
+        is_complete = false;
+    }
+    Ok(is_complete)
 }
 
 /// Formats a policy as `declare` accepts it: `observe=min put=multi`.

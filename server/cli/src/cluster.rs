@@ -69,6 +69,16 @@ pub(super) fn command() -> Command {
         .after_help("Examples:\n  meridian cluster status\n  meridian cluster convergence --endpoint http://127.0.0.1:7482")
 }
 
+/// Returns the definition of `meridian status`, which is short for `meridian cluster status`.
+pub(super) fn status_command() -> Command {
+    admin::with_arguments(status::command()).after_help(
+        "This is short for `meridian cluster status`.\n\n\
+         Examples:\n  \
+         meridian status\n  \
+         meridian status --check --endpoint http://127.0.0.1:7482",
+    )
+}
+
 /// Returns the options of a plan.
 fn wanted() -> [Arg; 5] {
     let copies = "Number of copies of each shard, or a number for each region, like eu=3,us=2. Later \
@@ -120,16 +130,19 @@ fn with_change_arguments(command: Command) -> Command {
         "plan" => "Ignored, so that `plan` takes the same options as `commit`",
         _ => "Do not ask for confirmation",
     };
-    let yes = Arg::new("yes").long("yes").action(ArgAction::SetTrue).help(help);
+    let yes = Arg::new("yes").long("yes").short('y').action(ArgAction::SetTrue).help(help);
     admin::with_arguments(command.arg(yes))
 }
 
 /// Runs the command. Replicas that differ are an error.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let (verb, matches) = matches.subcommand().expect("clap requires one");
+    if verb == "status" {
+        return run_status(matches, environment).await;
+    }
     let shows_leaders = verb == "leaders" && leaders::order(matches).is_none();
     let shows_queues = verb == "queues" && queue_region::change_path(matches).is_none();
-    if !matches!(verb, "status" | "convergence" | "placements") && !shows_leaders && !shows_queues {
+    if !matches!(verb, "convergence" | "placements") && !shows_leaders && !shows_queues {
         if matches!(verb, "remove" | "add") {
             check_names(matches, &environment).await?;
         }
@@ -144,9 +157,6 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         return Ok(());
     }
     let node = AdminClient::for_reading(matches, &environment).await?;
-    if verb == "status" {
-        return show_status(matches, &node, environment).await;
-    }
     if verb != "convergence" {
         let body = node.send(Method::GET, &format!("/v1/cluster/{verb}")).await?;
         let text = match verb {
@@ -175,11 +185,11 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
 }
 
 /// Prints the status once, or every second.
-async fn show_status(
+pub(super) async fn run_status(
     matches: &ArgMatches,
-    node: &AdminClient,
     mut environment: Environment<'_>,
 ) -> Result<(), CliError> {
+    let node = AdminClient::for_reading(matches, &environment).await?;
     loop {
         let answer = node.send(Method::GET, "/v1/cluster").await;
         let watches = flag(matches, "watch");

@@ -37,7 +37,7 @@ pub(super) fn with_arguments(command: Command) -> Command {
          [default: those of the system] [env: MERIDIAN_CA_FILE=FILE]";
     let arguments = [
         endpoint.action(ArgAction::Append).help(endpoint_help),
-        file("token-file").help("File with the access token [env: MERIDIAN_TOKEN=SECRET]"),
+        file("token-file").help("File with the access token, or with the JSON of `token create`; it wins over the variable [env: MERIDIAN_TOKEN=SECRET]"),
         file("ca-file").help(ca_help),
         timeout.default_value("10s").help("Maximum time for a request, including retries"),
         json.help("Print JSON, even on a terminal"),

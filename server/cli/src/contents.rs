@@ -36,10 +36,7 @@ pub(super) async fn list(matches: &ArgMatches, mut environment: Environment<'_>)
         }
     }
     for name in buckets.unreachable() {
-        eprintln!(
-            "meridian: warning: the placement `{}` cannot be reached, so its buckets are left out",
-            escape_bytes(name.as_bytes())
-        );
+        warn_unreachable(name);
     }
     if listed == 0 && table.is_some() {
         environment.write("no buckets with keys\n")?;
@@ -47,7 +44,16 @@ pub(super) async fn list(matches: &ArgMatches, mut environment: Environment<'_>)
     Ok(())
 }
 
-fn row(size: &BucketSize) -> Vec<Cell> {
+/// Says that a listing lacks the buckets of a placement.
+pub(super) fn warn_unreachable(placement: &str) {
+    eprintln!(
+        "meridian: warning: the placement `{}` cannot be reached, so its buckets are left out",
+        escape_bytes(placement.as_bytes())
+    );
+}
+
+/// Returns the cells for the name of a bucket, its number of keys and its size.
+pub(super) fn row(size: &BucketSize) -> Vec<Cell> {
     let mark = match size {
         BucketSize { more: true, .. } => ">",
         BucketSize { exact: false, .. } => "~",
@@ -66,7 +72,7 @@ fn row(size: &BucketSize) -> Vec<Cell> {
 /// True if `del` is for many keys, and not for one.
 pub(super) fn deletes_many(matches: &ArgMatches) -> bool {
     matches!(one(matches, "KEY"), Some(DeleteArg::Bucket(_)))
-        || ["all", "yes", "dry-run"].iter().any(|name| flag(matches, name))
+        || ["all", "dry-run"].iter().any(|name| flag(matches, name))
         || matches.contains_id("prefix")
 }
 

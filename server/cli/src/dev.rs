@@ -77,7 +77,13 @@ pub fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .help("Let the dashboard and PUT /v1/dev/links cut the links between nodes"),
         )
-        .after_help("Examples:\n  meridian dev\n  meridian dev --nodes 5 --faults --data-dir ./five")
+        .after_help(
+            "The nodes take the options of `meridian start` from MERIDIAN_* variables, except their names,\n\
+             regions, roles, directories and addresses.\n\n\
+             Examples:\n  \
+             meridian dev\n  \
+             meridian dev --nodes 5 --faults --data-dir ./five",
+        )
 }
 
 /// Runs the cluster until SIGTERM or SIGINT.

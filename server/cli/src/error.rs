@@ -7,7 +7,7 @@ use meridian_client::{Code, Kind};
 const CONDITION_FAILED: u8 = 3;
 
 /// Advice of a node for HTTP, each with its form for the command line.
-const ADVICE: [(&str, &str); 9] = [
+const ADVICE: [(&str, &str); 10] = [
     (
         "send `Authorization: Bearer TOKEN`, or set MERIDIAN_TOKEN for the commands",
         "set MERIDIAN_TOKEN, or give --token-file. At the node's machine, give --data-dir DIR to an administrative \
@@ -20,6 +20,7 @@ const ADVICE: [(&str, &str); 9] = [
     (" ?overwrite=true", " --overwrite"),
     (" ?type=json", " --type json"),
     (" ?type=", " --type"),
+    ("inspection: read with `?stale=true`", "inspection: read with `get --stale`"),
     (" copies=", " --copies "),
 ];
 

@@ -23,6 +23,8 @@ pub mod dev;
 mod environment;
 mod error;
 pub mod gate;
+mod guesses;
+mod help;
 mod key;
 mod leaders;
 mod list;
@@ -66,47 +68,54 @@ pub fn version_of(commit: &str, is_unoptimized: bool) -> String {
 
 /// Returns the command-line definition of `meridian`.
 pub fn command() -> Command {
-    Command::new("meridian")
+    guesses::with_unknown_commands(known_commands())
+}
+
+fn known_commands() -> Command {
+    let program = Command::new("meridian")
         .about("A replicated key-value store in which every node accepts writes")
         .version(env!("CARGO_PKG_VERSION"))
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommands([dev::demo::command(), dev::command()])
-        .subcommands([config::start_command(), config::config_command()])
-        .subcommands(key::commands())
-        .subcommands([
-            list::command(),
-            watch::command(),
-            batch::command(),
-            transfer::export::command(),
-            transfer::import::command(),
-            transfer::backup::command::command(),
-            transfer::backup::restore::command(),
-            lock::command(),
-            queue::command(),
-            bucket::command(),
-            cluster::command(),
-            token::command(),
-        ])
-        .subcommands([tls::command(), completions::command()])
         .after_help(
-            "Examples:\n  \
-             meridian demo                            See what Meridian does, in a few seconds\n  \
-             meridian dev                             Start a cluster on this machine\n  \
-             meridian put users/42 '{\"name\":\"Ada\"}'   Store a value\n  \
-             meridian get users/42                    Print it\n\n\
-             Use `meridian COMMAND --help` for the options and examples of a command.",
-        )
+            "A key is written as BUCKET/KEY. Commands ask the node at http://127.0.0.1:7480, unless\n\
+             --endpoint or MERIDIAN_ENDPOINTS names another one.",
+        );
+    let mut commands = vec![
+        dev::demo::command(),
+        dev::command(),
+        config::start_command(),
+        config::config_command(),
+        list::command(),
+        watch::command(),
+        batch::command(),
+        transfer::export::command(),
+        transfer::import::command(),
+        transfer::backup::command::command(),
+        transfer::backup::restore::command(),
+        lock::command(),
+        queue::command(),
+        bucket::command(),
+        cluster::status_command(),
+        cluster::command(),
+        token::command(),
+        tls::command(),
+        completions::command(),
+    ];
+    commands.extend(key::commands());
+    help::with_grouped(program, commands)
 }
 
 /// Runs the client command `name` and prints its result.
 ///
 /// # Errors
-/// Wrong usage, an error of the node, or no response.
+/// An unknown command, other wrong usage, an error of the node, or no response.
 pub fn run(name: &str, matches: &ArgMatches, environment: Environment<'_>) -> Result<(), CliError> {
+    let program = known_commands();
+    guesses::check(&program, name, matches)?;
     match name {
         "tls" => tls::run(matches, environment.output),
-        "completions" => completions::run(command(), matches, environment),
+        "completions" => completions::run(program, matches, environment),
         _ => run_client(name, matches, environment),
     }
 }
@@ -120,6 +129,7 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
             "ls" => list::run(matches, environment).await,
             "del" if contents::deletes_many(matches) => contents::delete(matches, environment).await,
             "edit" => key::edit::run(matches, environment).await,
+            "ttl" => key::ttl::run(matches, environment).await,
             "batch" => batch::run(matches, environment).await,
             "export" => transfer::export::run(matches, environment).await,
             "import" => transfer::import::run(matches, environment).await,
@@ -130,6 +140,7 @@ fn run_client(name: &str, matches: &ArgMatches, environment: Environment<'_>) ->
             "queue" => queue::run(matches, environment).await,
             "bucket" => bucket::run(matches, environment).await,
             "token" => token::run(matches, environment).await,
+            "status" => cluster::run_status(matches, environment).await,
             "cluster" => cluster::run(matches, environment).await,
             _ => key::run(name, matches, environment).await,
         }

@@ -1,11 +1,12 @@
 //! `meridian ls`: lists the keys of a bucket, one page at a time, so its memory does not grow with
 //! the bucket.
 
-use super::args::{bucket, flag, one};
+use super::args::{self, ScopeArg, flag, one};
 use super::table::{Cell, Column, TextTable};
 use super::terminal::{Format, on_one_line};
 use super::{CliError, Environment, connect, contents};
 use clap::builder::styling::AnsiColor;
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::kv::{key_path, key64, with_parameter};
 use meridian_api::listing::{KeyEntry, KeyPage};
@@ -29,8 +30,8 @@ const BOUNDS: [(&str, &str); 3] = [
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
     let name = Arg::new("BUCKET")
-        .help("Name of the bucket, like users; without it the buckets are listed")
-        .value_parser(bucket);
+        .help("Bucket, like users, or bucket and prefix, like users/42/; without it the buckets are listed")
+        .value_parser(OsStringValueParser::new().try_map(args::scope));
     let bounds = BOUNDS.map(|(bound, help)| {
         let arg = Arg::new(bound).long(bound).value_name("KEY").help(help);
         arg.value_parser(value_parser!(OsString)).allow_hyphen_values(true).requires("BUCKET")
@@ -40,7 +41,7 @@ pub(super) fn command() -> Command {
     let limit = Arg::new("limit").long("limit").value_name("N").value_parser(value_parser!(u64).range(1..));
     let ls =
         Command::new("ls").about("Lists the keys of a bucket in byte order, or the buckets that hold keys");
-    connect::with_arguments(ls.arg(name))
+    connect::with_arguments(ls.aliases(["list", "keys"]).arg(name))
         .args(bounds)
         .args([
             set("reverse", "List in reverse order"),
@@ -51,7 +52,7 @@ pub(super) fn command() -> Command {
         .after_help(
             "Examples:\n  \
              meridian ls    (~ marks an estimate, and > a number that is too low)\n  \
-             meridian ls users --prefix 42/\n  \
+             meridian ls users/42/    (the same as `ls users --prefix 42/`)\n  \
              meridian ls users --delimiter /\n  \
              meridian ls users --values --limit 10 --reverse\n  \
              meridian ls users | jq -r .key",
@@ -60,12 +61,12 @@ pub(super) fn command() -> Command {
 
 /// Lists the keys.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
-    let Some(bucket) = one::<Bucket>(matches, "BUCKET") else {
+    let Some(ScopeArg { bucket, prefix }) = args::given_scope(matches)? else {
         return contents::list(matches, environment).await;
     };
     let client = connect::client(matches, &environment)?;
     let mut left = one::<u64>(matches, "limit").unwrap_or(u64::MAX);
-    let mut keys = keys(&client, &bucket, matches);
+    let mut keys = keys(&client, &bucket, &prefix, matches);
     let mut output = ListOutput::new(environment.format(matches), &bucket, flag(matches, "values"));
     let mut is_empty = true;
     // A table shows only the beginning of a value.
@@ -91,6 +92,9 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         }
     }
     match output {
+        ListOutput::Table(_) if is_empty && prefix.contains(&b'*') => environment
+            .write("no keys: `*` is not a wildcard, so give only the beginning of the keys\n")
+            .map(drop),
         ListOutput::Table(_) if is_empty => environment.write("no keys\n").map(|_| ()),
         _ => Ok(()),
     }
@@ -110,11 +114,11 @@ async fn line_with_value(client: &Client, bucket: &Bucket, entry: &Entry<'_>) ->
     Ok(on_one_line(&serde_json::to_string(&key).expect("an entry is plain data")) + "\n")
 }
 
-fn keys(client: &Client, bucket: &Bucket, matches: &ArgMatches) -> Keys {
+fn keys(client: &Client, bucket: &Bucket, prefix: &[u8], matches: &ArgMatches) -> Keys {
     let bound = |name: &str| one::<OsString>(matches, name).map(|bytes| bytes.as_bytes().to_vec());
     let limit = one::<u64>(matches, "limit").unwrap_or(PAGE_MAX).min(PAGE_MAX);
     let mut keys = client.bucket(bucket.as_str()).keys().page_size(limit as u16);
-    if let Some(prefix) = bound("prefix") {
+    if !prefix.is_empty() {
         keys = keys.prefix(prefix);
     }
     if let Some(start) = bound("start") {

@@ -120,6 +120,9 @@ fn warning(unconfirmed: &[String], advice: &str) -> String {
 }
 
 fn table(tokens: &[ListedToken], terminal: Terminal) -> String {
+    if tokens.is_empty() {
+        return "no tokens: create one with `meridian token create NAME --allow read,write`\n".into();
+    }
     let rows = tokens.iter().map(|ListedToken { name, rights, expires_in_ms, .. }| {
         let allow = rights.allow.iter().map(|kind| kind.as_str()).collect::<Vec<_>>().join(",");
         let buckets = rights.buckets.join(",").replace(ALL_BUCKETS, "* (all)");

@@ -1,17 +1,19 @@
 //! `meridian watch`: prints the changes of a bucket's keys until it is interrupted.
 
-use super::args::{bucket, flag, one};
+use super::args::{self, ScopeArg, flag, one};
 use super::list::{Entry, ListOutput};
 use super::{CliError, Environment, connect};
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use meridian_api::strong::is_strong;
-use meridian_core::base::name::Bucket;
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt;
 
 /// Returns the command-line definition.
 pub(super) fn command() -> Command {
-    let name = Arg::new("BUCKET").help("Name of the bucket, like users").value_parser(bucket).required(true);
+    let name = Arg::new("BUCKET")
+        .help("Bucket, like users, or bucket and prefix, like users/42/")
+        .value_parser(OsStringValueParser::new().try_map(args::scope))
+        .required(true);
     let prefix = Arg::new("prefix").long("prefix").value_name("KEY").allow_hyphen_values(true);
     let start = Arg::new("start").long("from-start").action(ArgAction::SetTrue);
     let since = Arg::new("since").long("since").value_name("REVISION").value_parser(value_parser!(u64));
@@ -22,7 +24,8 @@ pub(super) fn command() -> Command {
             since.help("Begin after this revision of a strong bucket").conflicts_with("start"),
         ])
         .after_help(
-            "A client that was away for too long gets {\"restarted\":true}, and then all keys that exist.\n\n\
+            "A client that was away for too long gets {\"restarted\":true}, and then all keys that exist.\n\
+             A collection that is too large for one answer has `page_required` in place of its value.\n\n\
              Examples:\n  \
              meridian watch users --prefix 42/\n  \
              meridian watch users --from-start | jq -r .key",
@@ -33,10 +36,10 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     // A node that restarts does not end the stream.
     let client = connect::patient_client(matches, &environment)?;
-    let bucket = one::<Bucket>(matches, "BUCKET").expect("clap requires the bucket");
+    let ScopeArg { bucket, prefix } = args::given_scope(matches)?.expect("clap requires the bucket");
     let mut watch = client.bucket(bucket.as_str()).watch();
-    if let Some(prefix) = one::<OsString>(matches, "prefix") {
-        watch = watch.prefix(prefix.as_bytes());
+    if !prefix.is_empty() {
+        watch = watch.prefix(&prefix[..]);
     }
     if flag(matches, "start") {
         watch = watch.from_start();

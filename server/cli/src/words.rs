@@ -5,7 +5,7 @@ use clap::Command;
 use std::ffi::OsString;
 
 /// Moves the shared options of client commands behind the command, as in `meridian --endpoint URL
-/// get b/k`, and reads `status` as `cluster status`. The first word is the program.
+/// get b/k`, and reads `version` as `--version`. The first word is the program.
 pub fn arrange(mut words: Vec<OsString>) -> Vec<OsString> {
     let shared = connect::with_arguments(Command::new("shared"));
     let length = |word: &OsString| {
@@ -17,8 +17,8 @@ pub fn arrange(mut words: Vec<OsString>) -> Vec<OsString> {
     while let Some(length) = words.get(1).and_then(length).filter(|length| *length < words.len()) {
         options.extend(words.drain(1..=length));
     }
-    if words.get(1).is_some_and(|word| word == "status") {
-        words.insert(1, "cluster".into());
+    if words.get(1).is_some_and(|word| word == "version" || word == "-v") {
+        words[1] = "--version".into();
     }
     let has_verb = words
         .get(1)

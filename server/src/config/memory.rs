@@ -13,28 +13,39 @@ const UNKNOWN_BYTES: usize = 1 << 30;
 const CACHE_PART: usize = 16;
 /// The memory of a node for each row that a command may touch, in bytes. A write takes a quarter.
 const ROW_BYTES: usize = 8 << 10;
-/// Minimum number of those rows: the limit of earlier releases.
+/// Lowest limit of touched keys, members and fields, at a node with little memory. The limit is one
+/// for each 8 KiB of `memory-bytes`.
 const UNIT_ROWS_MIN: usize = 100_000;
 /// Minimum bytes of the default cache.
 pub(super) const CACHE_BYTES_MIN: usize = 64 << 20;
 
-/// The memory of a node, and the limits of the buffers that have no option, in bytes. Clients never
-/// get the rest, which is for the database and for replication.
+/// The shares of `memory-bytes` for the buffers that have no option. Clients never get the rest,
+/// which is for the database and for replication. A node with less than 512 MiB takes the shares of
+/// that size. `meridian_memory_waiting` counts the requests that wait for a share.
+///
+/// A node can still exceed `memory-bytes`. The shares leave room for one kind of heavy load at a
+/// time. Each connection takes up to about 200 KiB beside them, and each peer has its own buffers.
+/// Some replies are counted only when they exist: those that a script makes up, those of writes at
+/// another node, those that are joined from spread data, and answers over HTTP. If Redis replies
+/// fill their share twice, a connection that adds one is closed.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryShares {
     /// The value of `memory-bytes`.
     pub all: usize,
-    /// Redis requests that are arriving or running. At the limit they are read one at a time.
+    /// Redis requests that are arriving or running. At the limit large ones are read one at a time,
+    /// the oldest first.
     pub requests: usize,
-    /// The data and the replies of Redis commands that run here. At the limit large ones wait.
+    /// The data and the replies of Redis commands that run at the node. At the limit large ones
+    /// wait, the oldest first. An eighth is kept for commands of up to 4 MiB.
     pub replies: usize,
     /// The replies of other nodes to this node's Redis clients. At the limit large reads wait.
     pub relayed: usize,
-    /// Writes that wait for a sync. At the limit the driver waits.
+    /// Writes that wait for a sync. At the limit further writes wait.
     pub turns: usize,
-    /// Messages that wait for subscribers. At the limit the fullest inbox is overrun.
+    /// Messages that wait for subscribers. At the limit the slowest subscribers are closed.
     pub messages: usize,
-    /// Events that wait for watchers. At the limit the slowest watcher is closed.
+    /// Events that wait for watchers. At the limit the slowest watcher is closed, and can resume.
+    /// If `http-bytes-in-flight-max` is set, it is this limit too.
     pub events: usize,
     /// The writes of one command, MULTI or script to a queue database. A node has about eight
     /// copies of them for a moment. At the limit they are undone.

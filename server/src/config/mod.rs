@@ -170,7 +170,11 @@ pub fn start_command() -> Command {
          data-dir = \"./data\"\n  \
          join = [\"127.0.0.1:7481\", \"127.0.0.1:7483\"]\n\
          The command line overrides the variables, and the variables override the file.\n\
-         Sizes and times may have units, like 512MiB, 1GB, 30s or 1h30m.\n\n\
+         Sizes and times may have units, like 512MiB, 1GB, 30s or 1h30m. A time needs its unit, unless\n\
+         the name of the option ends in -ms or -hours. Names of nodes, regions and zones are read in\n\
+         lower case. An address to listen on is an IP address or localhost, with a port. In a path, ~/\n\
+         is the home directory. An empty variable counts as not set, but it empties a list, and\n\
+         MERIDIAN_NAME and MERIDIAN_REQUIRE_TOKEN must not be empty.\n\n\
          Examples:\n  \
          meridian start --data-dir ./data\n  \
          meridian start --data-dir ./data2 --name n2 --http 127.0.0.1:7482 --peer 127.0.0.1:7483 --join 127.0.0.1:7481\n  \

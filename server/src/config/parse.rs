@@ -11,7 +11,8 @@ use std::str::FromStr;
 use std::time::Duration;
 use tracing_subscriber::filter::Targets;
 
-/// Upper limit of the option `value-bytes-max`.
+/// Upper limit of the option `value-bytes-max`. That option limits a value, a message, a list item,
+/// a member of a sorted set, and all fields of a stream entry. More is 413 `value_too_large`.
 pub const VALUE_BYTES_LIMIT: usize = 8 << 20;
 /// Maximum of the option `http-connections-max`.
 const CONNECTIONS_LIMIT: usize = 1_000_000;

@@ -1,9 +1,10 @@
 //! Formats the response to a command on a key: one line of JSON for programs, text for a person.
 
 use super::request::ResultKind;
+use super::{folding, inspection};
 use crate::CliError;
 use crate::args::KeyArg;
-use crate::terminal::{Format, escape, escape_value, on_one_line};
+use crate::terminal::{Format, Terminal, escape, escape_value, on_one_line};
 use meridian_api::elements::{ListItem, Removed, Stored};
 use meridian_api::kv::key64;
 use meridian_api::sorted::Score;
@@ -25,7 +26,7 @@ pub(super) fn format(
 ) -> Result<Vec<u8>, CliError> {
     let mut output = match format {
         Format::Json => on_one_line(&json_line(result, key, answer)?).into_bytes(),
-        Format::Text(_) => text(result, key, answer)?,
+        Format::Text(terminal) => text(result, key, answer, terminal)?,
     };
     if !output.ends_with(b"\n") {
         output.push(b'\n');
@@ -92,7 +93,7 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
     let named = JsonLine { revision: revision(key, answer), ..named(key) };
     let content_type = answer.header("content-type");
     let context = answer.header(header::CONTEXT);
-    let expires_in = answer.header(header::EXPIRES_IN).and_then(|ms| ms.parse().ok());
+    let expires_in = expires_in(answer);
     let item = (result == ResultKind::Item).then(|| item(answer)).transpose()?;
     let line = match result {
         ResultKind::Item => JsonLine {
@@ -117,7 +118,8 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
         ResultKind::Done => JsonLine { ok: Some(true), expires_in, context, ..named },
         ResultKind::Number => JsonLine { value: Some(Embedded::Json(number(answer)?)), ..named },
         ResultKind::Bool => JsonLine { value: Some(Embedded::Json(boolean(answer)?)), ..named },
-        ResultKind::Json => return Ok(json(answer)?.into()),
+        ResultKind::Ttl => JsonLine { expires_in, ..named },
+        ResultKind::Inspection => return Ok(json(answer)?.into()),
         ResultKind::ChangeCount => match change_count(answer)? {
             ChangeCount::Members { added, removed, more } => {
                 JsonLine { added: Some(added), removed: Some(removed), more: more.then_some(true), ..named }
@@ -131,15 +133,25 @@ fn json_line(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<String
     Ok(serde_json::to_string(&line).expect("strings, numbers and checked JSON can be written"))
 }
 
-fn text(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<Vec<u8>, CliError> {
+fn text(result: ResultKind, key: &KeyArg, answer: &Answer, terminal: Terminal) -> Result<Vec<u8>, CliError> {
     let text = match result {
-        ResultKind::Value => escape_value(&answer.body),
+        ResultKind::Value => value_text(answer, terminal),
         ResultKind::Item => escape_value(&item_bytes(answer)?),
         ResultKind::Stored => escape(stored(answer)?.id.as_deref().unwrap_or("ok")),
         ResultKind::Done => {
             revision(key, answer).map_or("ok".into(), |revision| format!("ok, revision {revision}"))
         }
-        ResultKind::Json => escape(&indented(json(answer)?)),
+        ResultKind::Ttl => match expires_in(answer) {
+            Some(ms) => time_left(ms),
+            None if strong::is_strong(key.bucket.as_str()) => {
+                "no time to live: a strong key expires only with a lease".into()
+            }
+            None => "no time to live: the key stays until it is deleted".into(),
+        },
+        ResultKind::Inspection => {
+            let inspected = serde_json::from_slice(&answer.body).map_err(|_| unexpected("replicas"))?;
+            inspection::describe(&inspected, terminal)
+        }
         ResultKind::Number => number(answer)?.get().into(),
         ResultKind::Bool => boolean(answer)?.get().into(),
         ResultKind::ChangeCount => match change_count(answer)? {
@@ -154,6 +166,39 @@ fn text(result: ResultKind, key: &KeyArg, answer: &Answer) -> Result<Vec<u8>, Cl
         },
     };
     Ok(text.into_bytes())
+}
+
+/// Returns a value for a person. The JSON of a collection gets line breaks if it is too wide, but
+/// the bytes that a user has stored keep their layout.
+fn value_text(answer: &Answer, terminal: Terminal) -> String {
+    let is_collection =
+        answer.header(header::TYPE).is_some_and(|kind| !["register", "multi"].contains(&kind));
+    match parsed(answer) {
+        Some(json) if is_collection => escape_value(folding::folded(json.get(), terminal.columns).as_bytes()),
+        _ => escape_value(&answer.body),
+    }
+}
+
+/// Returns the milliseconds until the key expires.
+fn expires_in(answer: &Answer) -> Option<u64> {
+    answer.header(header::EXPIRES_IN)?.parse().ok()
+}
+
+/// Formats milliseconds in a form that `expire` accepts, like `1h59m58s`. From one second on, it
+/// rounds up to seconds.
+fn time_left(ms: u64) -> String {
+    if ms < 1_000 {
+        return format!("{ms}ms");
+    }
+    let mut seconds = ms.div_ceil(1_000);
+    let mut parts = Vec::new();
+    for (unit, length) in [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)] {
+        if seconds >= length {
+            parts.push(format!("{}{unit}", seconds / length));
+            seconds %= length;
+        }
+    }
+    parts.concat()
 }
 
 /// Returns the revision of a strong key.

@@ -11,7 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 /// Returns the definitions.
-pub(crate) fn commands() -> [Command; 21] {
+pub(crate) fn commands() -> [Command; 22] {
     let [push, pop, trim, append] = of_elements();
     [
         put(),
@@ -33,6 +33,7 @@ pub(crate) fn commands() -> [Command; 21] {
         reset(),
         clear(),
         expire(),
+        time_left(),
         persist(),
         inspect(),
     ]
@@ -72,7 +73,9 @@ fn put() -> Command {
             if_absent.help("Write only if the strong key does not exist").conflicts_with_all(["if-revision", "path"]),
         ])
         .after_help(
-            "With --path the value is stored as a string. Use --content-type application/json to store JSON.\n\n\
+            "With --path the value is stored as a string. Use --content-type application/json to store JSON.\n\
+             If the policy of the bucket makes new keys a `multi`, add --type multi: the command does not\n\
+             read the policy, and needs the type to repeat the write safely.\n\n\
              Examples:\n  \
              meridian put users/42 '{\"name\":\"Ada\"}' --content-type application/json\n  \
              meridian put users/43 London --path /address/city\n  \
@@ -130,7 +133,9 @@ fn get() -> Command {
         .arg(wait("Wait up to TIME, at most 60s, for entries of a stream").requires("after"))
         .arg(staleness.help("Maximum age of what is printed, like 500ms; newer data is fetched if needed"))
         .after_help(
-            "Examples:\n  \
+            "In a pipe, the output is the exact bytes of the value. A large collection is read in pages,\n\
+             up to 1 GiB.\n\n\
+             Examples:\n  \
              meridian get users/42\n  \
              meridian get users/42 --json    (with its type, content type, and context or revision)\n  \
              meridian get users/43 --path /address/city\n  \
@@ -151,18 +156,19 @@ fn del() -> Command {
         key.help(help).value_parser(OsStringValueParser::new().try_map(args::key_or_bucket))
     };
     verb("del", "Deletes a key, a field with --path, or many keys with --prefix")
-        .alias("rm")
+        .aliases(["delete", "rm"])
         .mut_arg("KEY", target)
         .args([context(), if_revision()])
         .args([
             prefix.help("Delete all keys of the bucket that start with KEY; counts them and asks first"),
             set("all", "Delete all keys of the bucket; counts them and asks first"),
-            set("yes", "Do not ask for confirmation").requires("many"),
+            set("yes", "Do not ask for confirmation").short('y'),
             set("dry-run", "Only count the keys").requires("many"),
         ])
         .group(many.conflicts_with_all(["path", "type", "context", "if-revision"]))
         .after_help(
-            "Deleting many keys is not atomic. If it fails, repeat it.\n\n\
+            "Deleting many keys is not atomic. If it fails, repeat it. In a script, it needs --yes.\n\
+             `*` is not a wildcard. An empty prefix is refused: use --all to empty a bucket.\n\n\
              Examples:\n  \
              meridian del users/42\n  \
              meridian del users/43 --path /address\n  \
@@ -178,6 +184,7 @@ fn inc() -> Command {
     let by =
         Arg::new("BY").help("Number to add; may be negative [default: 1]").value_parser(value_parser!(i64));
     verb("inc", "Adds to a counter and prints its new value")
+        .alias("incr")
         .args([by.allow_negative_numbers(true), ttl(), initial_ttl()])
         .after_help(
             "Examples:\n  \
@@ -376,6 +383,16 @@ fn expire() -> Command {
     )
 }
 
+fn time_left() -> Command {
+    whole_key("ttl", "Prints the time until a key expires").after_help(
+        "As JSON, the time is `expires_in`, in milliseconds. A key that does not expire has none.\n\
+         The exit code is 1 if the key does not exist.\n\n\
+         Examples:\n  \
+         meridian ttl sessions/7\n  \
+         meridian ttl sessions/7 | jq .expires_in",
+    )
+}
+
 fn persist() -> Command {
     whole_key("persist", "Makes a key stay until it is deleted").after_help(
         "Examples:\n  \
@@ -387,9 +404,11 @@ fn persist() -> Command {
 // -- all nodes ------------------------------------------------------------------------------------
 
 fn inspect() -> Command {
-    let about = "Prints the internal state of a key on every node, to find differences";
+    let about = "Compares the replicas of a key, to find differences";
     connect::with_arguments(Command::new("inspect").about(about).arg(key())).after_help(
-        "Examples:\n  \
+        "A terminal gets a line for each replica. With --json or in a pipe, the output is the whole\n\
+         internal state.\n\n\
+         Examples:\n  \
          meridian inspect users/42\n  \
          meridian inspect users/42 | jq .agree",
     )

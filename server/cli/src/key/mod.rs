@@ -3,8 +3,11 @@
 mod answer;
 mod commands;
 mod elements;
+mod folding;
+mod inspection;
 mod request;
 pub(super) mod edit;
+pub(super) mod ttl;
 
 pub(super) use commands::{commands, consistency};
 pub(super) use request::value;

@@ -48,8 +48,10 @@ pub(super) enum ResultKind {
     Stored,
     /// The item that was taken from a list.
     Item,
-    /// The response itself, which is JSON.
-    Json,
+    /// The time until the key expires.
+    Ttl,
+    /// The state of a key on each replica.
+    Inspection,
 }
 
 /// A request with what is needed to print its result.
@@ -78,7 +80,7 @@ pub(super) fn call(name: &str, matches: &ArgMatches, input: &mut dyn Read) -> Re
     let has_field = options.field.is_some();
     let (request, result) = match name {
         "get" => (options.get(matches), ResultKind::Value),
-        "inspect" => (options.inspect(), ResultKind::Json),
+        "inspect" => (options.inspect(), ResultKind::Inspection),
         "put" if !has_field => (options.put(matches, input)?, ResultKind::Done),
         "expire" | "persist" => {
             let request = options.operation(operation(name, matches, input)?);

@@ -100,15 +100,12 @@ fn a_level_is_sent_and_an_unconfirmed_write_prints_its_result() {
 }
 
 #[test]
-fn inspect_prints_json_and_indents_it_on_a_terminal() {
+fn inspect_prints_the_json_of_the_node_for_programs() {
     let json = r#"{"agree":true,"replicas":[{"n":1.50}]}"#;
     let answer = response("200 OK", &[("content-type", "application/json")], json);
     let (request, ended) = exchange(answer.clone(), &["inspect", "users/4 2"]);
     assert_eq!(request.line, "GET /v1/inspect/users/4%202 HTTP/1.1");
     assert_eq!(ended.unwrap(), format!("{json}\n"));
-    let shown = run_at_terminal(answer.clone(), &["inspect", "users/42"]);
-    assert_eq!(shown.lines().nth(1), Some("  \"agree\": true,"), "{shown}");
-    assert!(shown.contains("\"n\": 1.50\n"), "{shown}");
     assert_eq!(run_at_terminal(answer, &["inspect", "users/42", "--json"]), format!("{json}\n"));
 }
 

@@ -105,10 +105,12 @@ fn policies_are_listed() {
         r#"{"bucket":"users","defaults":{"observe":"min","put":"multi"}}"#,
     ];
     assert_eq!(ended.unwrap().lines().collect::<Vec<_>>(), expected);
+    // The fake node answers only the first request, so the keys cannot be counted.
     let table = run_at_terminal(page(json), &["bucket", "list"]);
-    assert_eq!(table, "BUCKET  DEFAULTS\na\nusers   observe=min put=multi\n");
-    let none = run_at_terminal(page(r#"{"buckets":[]}"#), &["bucket", "list"]);
-    assert_eq!(none, "no bucket has a policy\n");
+    assert_eq!(
+        table,
+        "BUCKET  KEYS  SIZE  POLICY\na          ?     ?\nusers      ?     ?  observe=min put=multi\n"
+    );
 }
 
 #[test]

@@ -44,7 +44,9 @@ fn below(command: &Command) -> Vec<&Command> {
 fn section(command: &Command, shared: &[SharedOptions]) -> String {
     let usage = command.clone().render_usage().to_string();
     let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
-    let aliases: String = command.get_all_aliases().map(|alias| format!(" Alias: `{alias}`.")).collect();
+    let aliases: Vec<String> = command.get_all_aliases().map(|alias| format!("`{alias}`")).collect();
+    let aliases =
+        if aliases.is_empty() { String::new() } else { format!(" Also called {}.", aliases.join(" or ")) };
     let mut text = format!("### {}\n\n{}.{aliases}\n\n", name(command), about(command));
     text += &format!("```text\n{}\n```\n\n", usage.join("\n"));
     let mut own = arguments(command.clone());

@@ -2,9 +2,11 @@
 
 mod errors;
 mod fields;
+mod guesses;
 mod keys;
 mod list;
 mod manual;
+mod people;
 mod token_file;
 mod transfer;
 mod usage;

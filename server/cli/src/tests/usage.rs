@@ -7,7 +7,6 @@ fn invalid_arguments_are_wrong_usage() {
     let long = format!("b/{}", "k".repeat(4097));
     let bad: &[&[&str]] = &[
         &[],
-        &["frob"],
         &["put", "b/k"],
         &["put", "b/k", "v", "--file", "f"],
         &["put", "b/k", "v", "--content-type", "a\nb"],
@@ -36,7 +35,7 @@ fn invalid_arguments_are_wrong_usage() {
         &["enable", "b/k", "--context", "tok"],
         &["observe", "b/k"],
         &["observe", "b/k", "1e3"],
-        &["ls", "users/42"],
+        &["ls", "Users/42"],
         &["ls", "users", "--limit", "0"],
         &["ls", "users", "--delimiter", ""],
         &["ls", "--prefix", "a"],

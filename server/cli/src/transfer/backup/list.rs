@@ -31,6 +31,7 @@ pub(super) fn command() -> Command {
     let json =
         Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON, even on a terminal");
     Command::new("list")
+        .alias("ls")
         .about("Lists the backups in a folder, oldest first")
         .args(place::arguments(Arg::new("PLACE").help("Folder whose subfolders are backups")))
         .arg(json)
