@@ -92,7 +92,7 @@ include tests/tools.mk
 .PHONY: docs openapi openapi-test
 docs: .setup ## writes the generated pages of the manual
 	WRITE_DOCS=1 cargo test --quiet --lib -- manual::
-	WRITE_DOCS=1 cargo test --quiet --test tidy -- reference::
+	WRITE_DOCS=1 cargo test --quiet --test reference
 
 # The site needs only the search of mdBook. It is not optimized, because it would take far longer to compile than it runs.
 MDBOOK_VERSION = 0.5.2

@@ -1,6 +1,8 @@
 //! Metrics of the node, and their export in the Prometheus text format, version 0.0.4.
 
 mod backups;
+#[cfg(test)]
+mod manual;
 
 use crate::load::{BOUNDS_SECONDS, Load};
 use backups::BackupTimes;
@@ -59,7 +61,11 @@ macro_rules! metrics {
             fn register(handle: PrometheusHandle, requests: Vec<Counter>) -> Metrics {
                 describe_gauge!("meridian_problems", "Problems of the cluster as this node sees it, by kind");
                 let redis_requests = "meridian_redis_requests_total";
-                describe_counter!(redis_requests, "Answered Redis commands, by result");
+                describe_counter!(
+                    redis_requests,
+                    "Answered Redis commands, by result: `ok`; `error` for a client's mistake; `refused` for \
+                     a missing token, right or rate; `failed` for LOADING, OOM, TRYAGAIN and unknown outcomes"
+                );
                 Metrics {
                     handle,
                     requests,
@@ -80,12 +86,13 @@ metrics! {
     connections_refused: Counter = "meridian_http_connections_refused_total",
         "HTTP connections refused at the limit";
     forwarded: Counter = "meridian_http_forwarded_total",
-        "Requests that this gateway forwarded to a data node";
+        "Requests that this node or gateway has forwarded to a data node";
     shortcuts: Counter = "meridian_http_shortcut_requests_total",
         "GETs and PUTs of keys that took the shortcut, which needs less processor time";
     redis_connections: Gauge = "meridian_redis_connections", "Open connections of Redis clients";
-    redis_home: Gauge = "meridian_redis_home", "1 if this node is a home of Redis commands, otherwise 0";
-    queue_homes: Gauge = "meridian_queue_homes", "Queue databases whose home this node is";
+    redis_home: Gauge = "meridian_redis_home", "1 if this node is a Redis primary (a home), otherwise 0";
+    queue_homes: Gauge = "meridian_queue_homes",
+        "Queue databases whose primary (home) this node is, including unused ones in the same shards";
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";
     redis_long_commands: Counter = "meridian_redis_long_commands_total",
@@ -99,7 +106,7 @@ metrics! {
     rights_unreachable: Counter = "meridian_rights_unreachable_total",
         "Writes of bounded counters that were refused because those rights did not come in time";
     array_folds: Counter = "meridian_array_folds_total",
-        "Arrays of documents that an edit stored as one value, which does not merge by item";
+        "Arrays of documents that an edit stored as one value, which may undo concurrent edits of them";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";
@@ -110,12 +117,15 @@ metrics! {
     disk_wait_seconds: Gauge = "meridian_disk_wait_seconds",
         "Time for which the present write or sync has waited for the disk";
     healthy: Gauge = "meridian_healthy", "1 while the cluster has no problem: it is safe to stop one node";
-    shards_missing_copies: Gauge = "meridian_shards_missing_copies", "Shards with fewer copies than wanted";
-    shards_unreadable: Gauge = "meridian_shards_unreadable", "Shards that no reachable node serves";
-    shards_moving: Gauge = "meridian_shards_moving", "Shards that are moving to other nodes";
+    shards_missing_copies: Gauge = "meridian_shards_missing_copies",
+        "Shards of the cluster with fewer copies than wanted";
+    shards_unreadable: Gauge = "meridian_shards_unreadable",
+        "Shards of the cluster that no reachable node serves, so that their reads fail";
+    shards_moving: Gauge = "meridian_shards_moving", "Shards of the cluster that are moving to other nodes";
     members: Gauge = "meridian_members", "Members of the cluster, including this node";
     epoch: Gauge = "meridian_cluster_epoch", "Version of the cluster map";
-    data_format: Gauge = "meridian_data_format", "Format of the data that this node writes";
+    data_format: Gauge = "meridian_data_format",
+        "Format of the data that this node writes; it rises with the version switch";
     coordinates: Gauge = "meridian_is_coordinator", "1 while this node is the coordinator";
     peers_connected: Gauge = "meridian_peers_connected", "Connected peers";
     peers_refused: Counter = "meridian_peers_refused_total", "Refused connections from peers";
@@ -193,7 +203,8 @@ metrics! {
     strong_bytes_max: Gauge = "meridian_strong_max_bytes", "Limit of the bytes of strong keys and leases";
     recovered: Counter = "meridian_recovered_deltas_total", "Deltas recovered from damaged databases";
     unreadable: Gauge = "meridian_unreadable_rows", "Unreadable rows in the logs of damaged databases";
-    unoptimized: Gauge = "meridian_unoptimized", "1 if the binary is a quick build, whose speed says nothing";
+    unoptimized: Gauge = "meridian_unoptimized",
+        "1 if the binary is the quick build of `make dev`, which is too slow to measure or deploy";
 }
 
 /// A kind of metric. A new one has the value 0.
@@ -359,9 +370,11 @@ pub fn of_paths(paths: &[(String, PathStats)]) -> String {
             writeln!(text, "{name}{{peer=\"{peer}\"}} {}", value(path)).expect("a string takes all text");
         }
     };
-    add("meridian_peer_packets_sent_total", "counter", "Packets sent to a peer", |path| path.sent_packets);
-    add("meridian_peer_packets_lost_total", "counter", "Lost packets for a peer", |path| path.lost_packets);
-    let help = "Bytes that may be in flight to a peer";
+    let help = "Packets sent to a peer; it begins at 0 with each connection";
+    add("meridian_peer_packets_sent_total", "counter", help, |path| path.sent_packets);
+    let help = "Lost packets for a peer; it begins at 0 with each connection";
+    add("meridian_peer_packets_lost_total", "counter", help, |path| path.lost_packets);
+    let help = "Bytes that this node may send to a peer in one round trip";
     add("meridian_peer_congestion_window_bytes", "gauge", help, |path| path.cwnd);
     text
 }

@@ -140,7 +140,6 @@ fn relative_links_in_the_docs_resolve() {
 fn the_table_of_messages_is_complete() {
     let code = "server/core/src/message/mod.rs";
     check(&[PathBuf::from(code)], |_, text| table_differs(text));
-    check(&[PathBuf::from("docs/protocol.md")], |_, text| page_differs(text, &read(code)));
 }
 
 #[test]
@@ -236,22 +235,6 @@ fn a_message_that_the_table_lacks_is_noticed() {
     assert_eq!(lines_of(&table_differs(&page(&format!("{pull}{fresh}{ping}")))), [3], "there is no Ping");
     assert_eq!(lines_of(&table_differs(&page(&format!("{pull}{fresh}{pull}")))), [3], "twice");
     assert_eq!(lines_of(&table_differs("//! | 1 | `Pull` | x | y |\n")), [1], "no enum at all");
-}
-
-#[test]
-fn a_page_with_other_messages_than_the_code_is_noticed() {
-    let code = "pub enum Message {\n    Fresh,\n    Pull {\n        have: u8,\n    },\n}\n";
-    let page = |rows: &[&str]| {
-        let rows: String = rows.iter().map(|name| format!("| `{name}` | what it says |\n")).collect();
-        format!(
-            "## Messages\n\n| message | meaning |\n|---|---|\n{rows}\nMore.\n| `Other` | of another table |\n"
-        )
-    };
-    assert_eq!(lines_of(&page_differs(&page(&["Fresh", "Pull"]), code)), []);
-    for bad in [&["Fresh"][..], &["Pull", "Fresh"], &["Fresh", "Pull", "Ping"], &[]] {
-        assert_eq!(lines_of(&page_differs(&page(bad), code)), [3], "{bad:?}");
-    }
-    assert_eq!(lines_of(&page_differs("No table.\n", code)), [1]);
 }
 
 #[test]
@@ -384,33 +367,6 @@ fn places(page: &str) -> BTreeSet<String> {
         heading.chars().filter(kept).map(|letter| if letter == ' ' { '-' } else { letter }).collect()
     };
     headings.map(place).collect()
-}
-
-/// Returns the line and the rows of the table with this head, or `None` if there is no such table.
-fn table(page: &str, head: &str) -> Option<(usize, Vec<Vec<String>>)> {
-    let begin = page.lines().position(|line| line == head)?;
-    let rows = page.lines().skip(begin + 2).take_while(|line| line.starts_with('|'));
-    let cells = |row: &str| {
-        row.trim_matches('|').split('|').map(|cell| cell.trim().trim_matches('`').to_owned()).collect()
-    };
-    Some((begin, rows.map(cells).collect()))
-}
-
-/// Compares a page's table of messages with the `enum Message`: names and order must be equal.
-fn page_differs(page: &str, code: &str) -> Vec<Violation> {
-    let Some((begin, rows)) = table(page, "| message | meaning |") else {
-        return vec![Violation::new(0, "there is no table of messages")];
-    };
-    let told: Vec<&str> = rows.iter().filter_map(|row| row.first()).map(String::as_str).collect();
-    let lines = code.lines().enumerate();
-    let body = lines.skip_while(|(_, line)| *line != "pub enum Message {").skip(1);
-    let named: Vec<&str> =
-        body.take_while(|(_, line)| *line != "}").filter_map(variant).map(|(_, name)| name).collect();
-    if told == named {
-        Vec::new()
-    } else {
-        vec![Violation::new(begin, format_args!("the page has {told:?}, the code has {named:?}"))]
-    }
 }
 
 /// Compares the table in the head of `message/mod.rs` with its `enum Message`.

@@ -25,4 +25,6 @@ pub mod heavy;
 pub mod job;
 pub mod division;
 #[cfg(test)]
+mod notes;
+#[cfg(test)]
 mod manual;

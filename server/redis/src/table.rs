@@ -1,5 +1,5 @@
 //! The table of commands. It decides how a command is checked, routed and run, and the list in
-//! `docs/redis.md` is made from it.
+//! `docs/reference/redis-commands.md` is made from it and from `notes.rs`.
 
 use crate::call::{Call, Name};
 use crate::commands::sorted::{combine, ranges, reads, writes};
