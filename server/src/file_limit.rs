@@ -4,8 +4,9 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::LazyLock;
 
-/// Files for everything else: write-ahead logs, tables that are being written or scanned, runtimes,
-/// listeners, and the small files of the data directory.
+/// Number of open files that a node keeps for logs, listeners and the small files of its directory.
+/// A quarter of the hard `ulimit -n` is for tables, and the rest limits the connections. Below
+/// about 16,000 files the node warns.
 const OTHER_FILES: usize = 192;
 /// Limit beyond which more files are of no use.
 const FILES_MAX: u64 = 1 << 24;

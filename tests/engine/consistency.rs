@@ -1,15 +1,18 @@
-//! The examples of `docs/replication.md` and `docs/types.md`, run on real nodes. There is one test
-//! for each, and the page names it.
+//! The cases of `docs/reference/merges.md`, run on real nodes. `make docs` writes that page from
+//! this file: a section for each heading, and a case for each test.
 //!
-//! Each call corresponds to a row of the page's tables. Values are compared as text, written as in
-//! the page: the text of a register, the number of a counter, the members of a set in braces, `on`
-//! or `off` for a flag, the values of a multi-value register separated by bars, the fields of a map
-//! in braces, `none` for a missing key, or the refusal.
+//! The first sentence of a test's comment is its claim. Its calls become the steps of the case, by
+//! the phrases in `tests/tidy/reference/merges.rs`. A comment in a test is a step too, and stands
+//! for the statements behind it that have no phrase.
+//!
+//! Values are compared as text: the text of a register, the number of a counter, the members of a
+//! set in braces, `on` or `off` for a flag, the values of a multi-value register separated by bars,
+//! the fields of a map in braces, `none` for a missing key, or the refusal.
 //!
 //! Messages are encoded, and delivered only when the test says so. After every exchange, replicas
 //! with equal version vectors must have equal content.
 //!
-//! This is one file because it follows one page. The last test checks that the order is the same.
+//! This is one file because it is the source of one page.
 
 use meridian_core::base::codec::Encode;
 use meridian_core::base::id::{OriginId, RequestId};
@@ -35,8 +38,11 @@ fn heads(nodes: &Lab, at: usize) -> usize {
     nodes.content(at).iter().filter(|(space, ..)| *space == Space::Head).count()
 }
 
-// -- what holds for every type --------------------------------------------------------------------
+// -- late and lost messages -----------------------------------------------------------------------
 
+/// Replicas that have exchanged their writes hold the same data. A node stores each write as a
+/// delta, a small record of what has changed, and sends it to the other nodes at once. It crosses
+/// to each other region only once.
 #[test]
 fn replicas_that_have_exchanged_their_deltas_hold_the_same() {
     let mut nodes = Lab::new(2);
@@ -51,6 +57,8 @@ fn replicas_that_have_exchanged_their_deltas_hold_the_same() {
     assert_eq!(nodes.content(N1), nodes.content(N2));
 }
 
+/// A delta waits for the earlier ones of its node. n1 adds `jazz`, then `opera`. The second message
+/// arrives first.
 #[test]
 fn a_delta_waits_for_the_earlier_ones_of_its_node() {
     let mut nodes = Lab::new(2);
@@ -64,6 +72,8 @@ fn a_delta_waits_for_the_earlier_ones_of_its_node() {
     nodes.reads("tags", ["{jazz, opera}", "{jazz, opera}"]);
 }
 
+/// A delta waits for all deltas that its author had applied. n2 answers a question from n1. The
+/// answer reaches n3 first, but n3 does not show it before the question.
 #[test]
 fn a_delta_waits_for_what_its_author_had_seen() {
     let mut nodes = Lab::new(3);
@@ -78,11 +88,14 @@ fn a_delta_waits_for_what_its_author_had_seen() {
     nodes.reads("answer", ["none", "yes", "yes"]);
 }
 
+/// A delta that arrives twice is applied once. A member that was removed in between does not come
+/// back.
 #[test]
 fn a_delta_that_arrives_again_changes_nothing() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "tags", add(&["jazz"]));
     let sent = nodes.take_messages(N2);
+    // The network makes a copy of them, for a second delivery.
     nodes.put_messages(N2, sent.clone());
     nodes.write(N1, "tags", remove(&["jazz"]));
     nodes.exchange();
@@ -91,6 +104,7 @@ fn a_delta_that_arrives_again_changes_nothing() {
     nodes.reads("tags", ["{}", "{}"]);
 }
 
+/// The next delta reveals a lost one, and the node fetches it from any node that has it.
 #[test]
 fn a_lost_delta_is_asked_for_when_a_later_one_arrives() {
     let mut nodes = Lab::new(2);
@@ -103,6 +117,9 @@ fn a_lost_delta_is_asked_for_when_a_later_one_arrives() {
     nodes.reads("visits", ["6", "6"]);
 }
 
+/// A lost delta is also noticed if no other follows. Every node counts the deltas that it has
+/// applied from each other node, and asks the others for these counts twice a second. Here n2 asks
+/// when n1 connects again.
 #[test]
 fn a_lost_last_delta_is_asked_for_when_the_peer_comes_up_again() {
     let mut nodes = Lab::new(2);
@@ -115,9 +132,14 @@ fn a_lost_last_delta_is_asked_for_when_the_peer_comes_up_again() {
     nodes.reads("visits", ["5", "5"]);
 }
 
+// -- crashes and damage ---------------------------------------------------------------------------
+
+/// Requests that are processed together see each other's writes. Their responses leave together,
+/// after one sync to disk.
 #[test]
 fn requests_of_one_turn_see_each_other_and_their_answers_leave_together() {
     let mut nodes = Lab::new(1);
+    // n1 processes `increment 5` and a read together, and the read returns 5.
     let Participant { node, disk, .. } = &mut nodes.members[N1];
     let read = Operation::Read(ReadRequest::default());
     for (id, operation) in [(1, write_of(increment(5), None, None)), (2, read)] {
@@ -134,10 +156,12 @@ fn requests_of_one_turn_see_each_other_and_their_answers_leave_together() {
     assert!(!turn.batch.is_empty() && disk.rows(Space::Log).count() == 0, "nothing is written yet");
 }
 
+/// A crash before the sync loses the write, but no client was told that it succeeded.
 #[test]
 fn a_crash_before_the_sync_takes_the_write_and_its_answer_together() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "name", put("ada"));
+    // n1 takes `PUT eve`, and crashes before the sync.
     let request = Request { bucket: bucket(), key: key("name"), operation: write_of(put("eve"), None, None) };
     let member = &mut nodes.members[N1];
     let now = Now::default();
@@ -151,11 +175,13 @@ fn a_crash_before_the_sync_takes_the_write_and_its_answer_together() {
     nodes.reads("name", ["ada", "ada"]);
 }
 
+/// An acknowledged write survives a crash and still reaches the other nodes.
 #[test]
 fn an_answered_write_outlives_a_crash_and_reaches_the_peers() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "name", put("ada"));
     nodes.take_messages(N2);
+    // n1 crashes.
     nodes.members[N1].disk.crash(0);
     nodes.restart(N1, OriginId(0x201)).expect("the write is durable");
     nodes.reads("name", ["ada", "none"]);
@@ -163,19 +189,26 @@ fn an_answered_write_outlives_a_crash_and_reaches_the_peers() {
     nodes.reads("name", ["ada", "ada"]);
 }
 
+/// A node takes a new identifier, its origin, at every start. It numbers its writes under that
+/// origin, so a node that lost the end of its log in a crash never uses a number twice.
 #[test]
 fn a_run_under_an_origin_that_the_disk_knows_is_refused() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "name", put("ada"));
+    // n1 refuses to start again with the same origin.
     let again = nodes.replica(N1).author();
     assert_eq!(nodes.restart(N1, again).err(), Some(OpenError::OriginUsed(again)));
 }
 
+/// A damaged row is never returned, sent or taken for a deleted one. The node takes the row's shard
+/// out of service, and answers 503 `quarantined` for its keys. It then rebuilds the shard from
+/// another node. Other shards are not affected.
 #[test]
 fn a_damaged_row_is_neither_served_nor_sent_nor_taken_for_absence() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "name", put("ada"));
     nodes.exchange();
+    // The row is damaged on the disk of n1.
     let row = nodes.members[N1].disk.rows(Space::Head).next().expect("a head").0.to_vec();
     nodes.members[N1].disk.damage(Space::Head, &row, |value| value[3] ^= 1);
     nodes.write(N2, "name", put("eve"));
@@ -185,6 +218,7 @@ fn a_damaged_row_is_neither_served_nor_sent_nor_taken_for_absence() {
     nodes.reconnect(N1, N2);
     nodes.carry(N2, N1);
     let said = nodes.take_messages(N2);
+    // n1 reports an empty replica, and rebuilds the shard from n2.
     let has_deltas = |bytes: &[u8]| match Message::from_bytes(bytes).expect("nodes send valid messages") {
         Message::Poll { .. } => false,
         Message::Report(report) => report.replicas.iter().any(|replica| !replica.vector.is_empty()),
@@ -199,6 +233,8 @@ fn a_damaged_row_is_neither_served_nor_sent_nor_taken_for_absence() {
 
 // -- the register ---------------------------------------------------------------------------------
 
+/// The later of two concurrent PUTs is read. The other one is kept, because a later DELETE may
+/// remove only the winner, and all nodes must then read the same value.
 #[test]
 fn of_two_concurrent_puts_the_higher_stamp_is_read() {
     let mut nodes = Lab::new(2);
@@ -209,9 +245,12 @@ fn of_two_concurrent_puts_the_higher_stamp_is_read() {
     nodes.reads("name", ["eve", "eve"]);
 }
 
+/// Equal timestamps are decided by the nodes' random identifiers. The winner is arbitrary, but the
+/// same on every node.
 #[test]
 fn of_two_equal_stamps_the_greater_origin_is_read() {
     let mut nodes = Lab::new(2);
+    // The clocks stand still.
     nodes.step_ms = 0;
     nodes.write(N2, "name", put("eve"));
     nodes.write(N1, "name", put("ada"));
@@ -220,6 +259,8 @@ fn of_two_equal_stamps_the_greater_origin_is_read() {
     nodes.reads("name", ["eve", "eve"]);
 }
 
+/// A PUT replaces a value that its node has received, whatever the clocks say. The clock of n1 is
+/// ten minutes ahead.
 #[test]
 fn a_put_that_saw_another_replaces_it_whatever_the_clocks_say() {
     let mut nodes = Lab::new(2);
@@ -232,6 +273,8 @@ fn a_put_that_saw_another_replaces_it_whatever_the_clocks_say() {
     nodes.reads("name", ["eve", "eve"]);
 }
 
+/// A PUT wins over a concurrent DELETE. The DELETE removes what its node had received, and that was
+/// `ada`.
 #[test]
 fn a_put_outlives_a_concurrent_delete() {
     let mut nodes = Lab::new(2);
@@ -244,6 +287,7 @@ fn a_put_outlives_a_concurrent_delete() {
     nodes.reads("name", ["eve", "eve"]);
 }
 
+/// A DELETE removes every value that its node has received, also those that are not shown.
 #[test]
 fn a_delete_takes_away_every_put_that_its_replica_saw() {
     let mut nodes = Lab::new(2);
@@ -256,6 +300,8 @@ fn a_delete_takes_away_every_put_that_its_replica_saw() {
     nodes.reads("name", ["none", "none"]);
 }
 
+/// An older value appears after a DELETE that had not received it. Without the DELETE, `eve` would
+/// have won. But the DELETE removed only `eve`.
 #[test]
 fn a_losing_put_shows_after_a_delete_that_had_not_seen_it() {
     let mut nodes = Lab::new(2);
@@ -267,6 +313,8 @@ fn a_losing_put_shows_after_a_delete_that_had_not_seen_it() {
     nodes.reads("name", ["ada", "ada"]);
 }
 
+/// An older value can come back. n1 has received both values and reads `eve`. n2 has never received
+/// `ada`, and deletes `eve`. Both then read `ada`, the only value left.
 #[test]
 fn a_loser_shows_again_when_the_winner_alone_is_killed() {
     let mut nodes = Lab::new(2);
@@ -282,6 +330,8 @@ fn a_loser_shows_again_when_the_winner_alone_is_killed() {
     nodes.reads("name", ["ada", "ada"]);
 }
 
+/// A DELETE with a context removes only what its client has read. The client read `ada`. Its DELETE
+/// arrives at a node that has `eve` by now.
 #[test]
 fn a_delete_with_a_context_leaves_what_its_client_had_not_seen() {
     let mut nodes = Lab::new(2);
@@ -294,6 +344,9 @@ fn a_delete_with_a_context_leaves_what_its_client_had_not_seen() {
     nodes.reads("name", ["eve", "eve"]);
 }
 
+/// A PUT with a context is read, and keeps what its client has not read. A register shows one
+/// value, so the kept value stays hidden. The next PUT or DELETE without a context removes both. If
+/// a context is so old that 64 values would be kept, the PUT is refused with `context_too_old`.
 #[test]
 fn a_put_with_a_context_is_read_and_keeps_what_its_client_had_not_seen() {
     let mut nodes = Lab::new(2);
@@ -313,6 +366,7 @@ fn a_put_with_a_context_is_read_and_keeps_what_its_client_had_not_seen() {
 
 // -- the multi-value register ---------------------------------------------------------------------
 
+/// Concurrent PUTs both stay.
 #[test]
 fn concurrent_puts_of_a_multi_are_siblings() {
     let mut nodes = Lab::new(2);
@@ -323,6 +377,8 @@ fn concurrent_puts_of_a_multi_are_siblings() {
     nodes.reads("name", ["ada | eve", "ada | eve"]);
 }
 
+/// A PUT replaces what its client has read, and keeps the rest. A client that has read all values
+/// replaces all of them.
 #[test]
 fn a_put_of_a_multi_replaces_what_its_client_had_seen_and_keeps_the_rest() {
     let mut nodes = Lab::new(2);
@@ -340,6 +396,9 @@ fn a_put_of_a_multi_replaces_what_its_client_had_seen_and_keeps_the_rest() {
     nodes.reads("name", ["kim", "kim"]);
 }
 
+/// A PUT without a context is refused if there are values, unless it has `?overwrite=true`. The
+/// refusal is `context_required`. An overwriting PUT replaces all values that its node has
+/// received, and a concurrent PUT stays.
 #[test]
 fn a_put_of_a_multi_without_a_context_is_refused_unless_it_overwrites() {
     let mut nodes = Lab::new(2);
@@ -348,16 +407,21 @@ fn a_put_of_a_multi_without_a_context_is_refused_unless_it_overwrites() {
     assert_eq!(nodes.refused(N1, "name", write_of(put("joy"), None, None)), Refusal::ContextRequired);
     let seen = nodes.context(N2, "name");
     nodes.write_seen(N2, "name", put("eve"), &seen);
+    // n1 writes `PUT joy` with `?overwrite=true`.
     let overwrite = WriteRequest { overwrites: true, ..WriteRequest::of(put("joy")) };
     nodes.written(N1, "name", Operation::Write(overwrite.clone()));
     nodes.reads("name", ["joy", "eve"]);
     nodes.exchange();
     nodes.reads("name", ["joy | eve", "joy | eve"]);
+    // n2 writes `PUT joy` with `?overwrite=true`.
     nodes.written(N2, "name", Operation::Write(overwrite));
     nodes.exchange();
     nodes.reads("name", ["joy", "joy"]);
 }
 
+/// A client can write again and again without reading. Each PUT returns a context, which the client
+/// sends with its next PUT. This replaces the client's own earlier value, and keeps the values of
+/// others. Here a client has read `ada`, and another client replaces `ada` by `eve`.
 #[test]
 fn a_put_of_a_multi_with_the_context_of_its_own_answer_neither_piles_up_nor_overwrites_unseen() {
     let mut nodes = Lab::new(2);
@@ -374,6 +438,7 @@ fn a_put_of_a_multi_with_the_context_of_its_own_answer_neither_piles_up_nor_over
     nodes.reads("name", ["eve | lea", "eve | lea"]);
 }
 
+/// A PUT wins over a concurrent DELETE.
 #[test]
 fn a_put_of_a_multi_outlives_a_concurrent_delete() {
     let mut nodes = Lab::new(2);
@@ -387,6 +452,8 @@ fn a_put_of_a_multi_outlives_a_concurrent_delete() {
     nodes.reads("name", ["eve", "eve"]);
 }
 
+/// A DELETE removes all values that its node has received. With a context, it removes those that
+/// its client has read.
 #[test]
 fn a_delete_of_a_multi_takes_every_value_or_those_that_its_client_had_seen() {
     let mut nodes = Lab::new(2);
@@ -405,6 +472,10 @@ fn a_delete_of_a_multi_takes_every_value_or_those_that_its_client_had_seen() {
 
 // -- clocks ---------------------------------------------------------------------------------------
 
+/// A node whose clock is ahead wins concurrent PUTs. A timestamp comes from a hybrid logical clock
+/// (Kulkarni et al., Logical Physical Clocks, 2014): the node's time in milliseconds, and a counter
+/// for writes within one millisecond. Clients never send timestamps. Here `eve` is written after
+/// `ada`.
 #[test]
 fn of_concurrent_puts_the_clock_that_is_ahead_wins() {
     let mut nodes = Lab::new(2);
@@ -416,6 +487,8 @@ fn of_concurrent_puts_the_clock_that_is_ahead_wins() {
     nodes.reads("name", ["ada", "ada"]);
 }
 
+/// A wrong clock pushes the clocks of other nodes ahead by at most 2 s. A node whose clock is over
+/// a minute from that of most data nodes uses their time instead, but two nodes have no majority.
 #[test]
 fn a_remote_stamp_raises_a_clock_to_two_seconds_ahead_at_most() {
     let mut nodes = Lab::new(2);
@@ -423,10 +496,14 @@ fn a_remote_stamp_raises_a_clock_to_two_seconds_ahead_at_most() {
     nodes.write(N1, "name", put("ada"));
     nodes.exchange();
     assert!(nodes.clock(N1).ms() >= 86_400_000);
+    // The clock of n2 is now 2 s ahead.
     let ahead_ms = nodes.clock(N2).ms() - nodes.now_ms;
     assert!((1_900..=2_000).contains(&ahead_ms), "{ahead_ms}");
 }
 
+/// A wrong timestamp affects only its own key. The clock of n1 was a day ahead for one PUT. A node
+/// that has received this PUT can replace it at once. A node that has not received it loses against
+/// it. Other keys are not affected.
 #[test]
 fn a_poisoned_stamp_stays_in_its_key() {
     let mut nodes = Lab::new(2);
@@ -444,6 +521,7 @@ fn a_poisoned_stamp_stays_in_its_key() {
 
 // -- the counter ----------------------------------------------------------------------------------
 
+/// Concurrent increments add up.
 #[test]
 fn concurrent_increments_add_up() {
     let mut nodes = Lab::new(2);
@@ -454,6 +532,7 @@ fn concurrent_increments_add_up() {
     nodes.reads("visits", ["3", "3"]);
 }
 
+/// An increment survives a concurrent reset. The reset had not received the 3.
 #[test]
 fn an_increment_outlives_a_concurrent_reset() {
     let mut nodes = Lab::new(2);
@@ -466,6 +545,8 @@ fn an_increment_outlives_a_concurrent_reset() {
     nodes.reads("visits", ["3", "3"]);
 }
 
+/// A reset is also exact if the increments before and after it come from the same node. It removes
+/// the 10 and not the 3.
 #[test]
 fn an_increment_outlives_a_concurrent_reset_that_saw_its_nodes_earlier_ones() {
     let mut nodes = Lab::new(2);
@@ -478,6 +559,7 @@ fn an_increment_outlives_a_concurrent_reset_that_saw_its_nodes_earlier_ones() {
     nodes.reads("visits", ["3", "3"]);
 }
 
+/// Two concurrent resets subtract only once.
 #[test]
 fn two_concurrent_resets_take_away_once() {
     let mut nodes = Lab::new(2);
@@ -491,6 +573,7 @@ fn two_concurrent_resets_take_away_once() {
     nodes.reads("visits", ["1", "1"]);
 }
 
+/// A reset with a context removes only what its client has read.
 #[test]
 fn a_reset_with_a_context_leaves_what_its_client_had_not_seen() {
     let mut nodes = Lab::new(2);
@@ -504,6 +587,7 @@ fn a_reset_with_a_context_leaves_what_its_client_had_not_seen() {
     nodes.reads("visits", ["3", "3"]);
 }
 
+/// A deleted counter exists again after a concurrent increment.
 #[test]
 fn a_counter_whose_delete_raced_with_an_increment_exists() {
     let mut nodes = Lab::new(2);
@@ -521,6 +605,8 @@ fn a_counter_whose_delete_raced_with_an_increment_exists() {
     nodes.reads("visits", ["4", "4"]);
 }
 
+/// Concurrent increments may exceed 64 bits, but no single request can. A request that would leave
+/// the range, or move further out of it, is refused with `not_an_integer`.
 #[test]
 fn concurrent_increments_may_leave_64_bits_and_no_request_can() {
     let mut nodes = Lab::new(2);
@@ -534,6 +620,7 @@ fn concurrent_increments_may_leave_64_bits_and_no_request_can() {
     nodes.reads("visits", ["9223372036854775807", "9223372036854775807"]);
 }
 
+/// A reset counter reads 0 until it is deleted.
 #[test]
 fn a_reset_counter_reads_zero_until_it_is_deleted() {
     let mut nodes = Lab::new(2);
@@ -550,6 +637,7 @@ fn a_reset_counter_reads_zero_until_it_is_deleted() {
 
 // -- the set --------------------------------------------------------------------------------------
 
+/// Concurrent adds are all in the set.
 #[test]
 fn concurrent_adds_are_all_in() {
     let mut nodes = Lab::new(2);
@@ -560,6 +648,7 @@ fn concurrent_adds_are_all_in() {
     nodes.reads("tags", ["{jazz, opera}", "{jazz, opera}"]);
 }
 
+/// An add wins over a concurrent remove, even if the member was already in the set.
 #[test]
 fn an_add_again_beats_a_concurrent_remove() {
     let mut nodes = Lab::new(2);
@@ -572,6 +661,8 @@ fn an_add_again_beats_a_concurrent_remove() {
     nodes.reads("tags", ["{jazz}", "{jazz}"]);
 }
 
+/// A remove deletes only the adds that its node has received. Both nodes add `jazz`. n2 removes its
+/// own add, and has not received the one of n1.
 #[test]
 fn a_remove_takes_out_what_its_replica_saw() {
     let mut nodes = Lab::new(2);
@@ -586,6 +677,7 @@ fn a_remove_takes_out_what_its_replica_saw() {
     nodes.reads("tags", ["{}", "{}"]);
 }
 
+/// An add wins over a concurrent clear.
 #[test]
 fn an_add_outlives_a_concurrent_clear() {
     let mut nodes = Lab::new(2);
@@ -598,6 +690,7 @@ fn an_add_outlives_a_concurrent_clear() {
     nodes.reads("tags", ["{opera}", "{opera}"]);
 }
 
+/// A clear with a context removes only what its client has read.
 #[test]
 fn a_clear_with_a_context_leaves_what_its_client_had_not_seen() {
     let mut nodes = Lab::new(2);
@@ -611,6 +704,7 @@ fn a_clear_with_a_context_leaves_what_its_client_had_not_seen() {
     nodes.reads("tags", ["{opera}", "{opera}"]);
 }
 
+/// A context makes no difference to an add, because an add removes nothing.
 #[test]
 fn an_add_takes_nothing_away_whatever_its_context() {
     let mut nodes = Lab::new(2);
@@ -626,6 +720,8 @@ fn an_add_takes_nothing_away_whatever_its_context() {
     nodes.reads("tags", ["{}", "{}"]);
 }
 
+/// A deleted set exists again after a concurrent add. It then stays, even when it is emptied, until
+/// it is deleted again.
 #[test]
 fn a_set_whose_delete_raced_with_an_add_exists() {
     let mut nodes = Lab::new(2);
@@ -643,6 +739,8 @@ fn a_set_whose_delete_raced_with_an_add_exists() {
     nodes.reads("tags", ["{}", "{}"]);
 }
 
+/// An emptied set exists until it is deleted. Then nothing of it is left on the disk, except in the
+/// log for a while.
 #[test]
 fn an_emptied_set_stays_until_it_is_deleted_and_then_leaves_nothing() {
     let mut nodes = Lab::new(2);
@@ -658,6 +756,7 @@ fn an_emptied_set_stays_until_it_is_deleted_and_then_leaves_nothing() {
 
 // -- the flag -------------------------------------------------------------------------------------
 
+/// An enable wins over a concurrent disable.
 #[test]
 fn an_enable_wins_over_a_concurrent_disable() {
     let mut nodes = Lab::new(2);
@@ -669,6 +768,7 @@ fn an_enable_wins_over_a_concurrent_disable() {
     nodes.reads("dark", ["on", "on"]);
 }
 
+/// An enable also wins over a concurrent disable if the flag was already on.
 #[test]
 fn enabling_again_wins_over_a_concurrent_disable() {
     let mut nodes = Lab::new(2);
@@ -681,6 +781,7 @@ fn enabling_again_wins_over_a_concurrent_disable() {
     nodes.reads("dark", ["on", "on"]);
 }
 
+/// A disable removes every enable that its node has received.
 #[test]
 fn a_disable_takes_away_every_enable_that_its_replica_saw() {
     let mut nodes = Lab::new(2);
@@ -693,6 +794,8 @@ fn a_disable_takes_away_every_enable_that_its_replica_saw() {
     nodes.reads("dark", ["off", "off"]);
 }
 
+/// A disable with a context removes only what its client has read. The flag may still be on
+/// afterwards, and the answer says so.
 #[test]
 fn a_disable_with_a_context_leaves_what_its_client_had_not_seen() {
     let mut nodes = Lab::new(2);
@@ -709,6 +812,7 @@ fn a_disable_with_a_context_leaves_what_its_client_had_not_seen() {
     nodes.reads("dark", ["off", "off"]);
 }
 
+/// An enable wins over a concurrent DELETE.
 #[test]
 fn an_enable_outlives_a_concurrent_delete() {
     let mut nodes = Lab::new(2);
@@ -721,6 +825,7 @@ fn an_enable_outlives_a_concurrent_delete() {
     nodes.reads("dark", ["on", "on"]);
 }
 
+/// A DELETE wins over a concurrent disable, also of a flag in a map.
 #[test]
 fn a_delete_wins_over_a_concurrent_disable() {
     let mut nodes = Lab::new(2);
@@ -740,6 +845,7 @@ fn a_delete_wins_over_a_concurrent_disable() {
 
 // -- the maximum and the minimum ------------------------------------------------------------------
 
+/// The highest or lowest number wins.
 #[test]
 fn the_highest_or_the_lowest_of_all_observations_is_read() {
     let mut nodes = Lab::new(2);
@@ -754,6 +860,7 @@ fn the_highest_or_the_lowest_of_all_observations_is_read() {
     nodes.reads("low", ["5", "5"]);
 }
 
+/// A higher number survives a concurrent DELETE.
 #[test]
 fn a_higher_observation_outlives_a_concurrent_delete() {
     let mut nodes = Lab::new(2);
@@ -766,11 +873,13 @@ fn a_higher_observation_outlives_a_concurrent_delete() {
     nodes.reads("high", ["9", "9"]);
 }
 
+/// A number that is not higher does not survive a concurrent DELETE. Observing it writes nothing.
 #[test]
 fn an_observation_that_exceeds_nothing_is_no_write() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "high", observe(9));
     nodes.exchange();
+    // The observations of n2 that follow write nothing.
     let before = nodes.vector(N2);
     nodes.write(N1, "high", Write::Delete);
     assert_eq!(nodes.write(N2, "high", observe(5)), Written::Extremum(Type::Max, 9));
@@ -781,6 +890,8 @@ fn an_observation_that_exceeds_nothing_is_no_write() {
     nodes.reads("high", ["none", "none"]);
 }
 
+/// A lower number appears after a DELETE that had not received it. n1 has received both numbers and
+/// reads `9`. The DELETE at n2 removes only the 9.
 #[test]
 fn a_lower_observation_shows_after_a_delete_that_had_not_seen_it() {
     let mut nodes = Lab::new(2);
@@ -800,6 +911,7 @@ fn a_lower_observation_shows_after_a_delete_that_had_not_seen_it() {
 
 // -- the map --------------------------------------------------------------------------------------
 
+/// Fields merge independently.
 #[test]
 fn fields_of_a_map_merge_by_themselves() {
     let mut nodes = Lab::new(2);
@@ -810,9 +922,12 @@ fn fields_of_a_map_merge_by_themselves() {
     nodes.reads("user", ["{home: {city: rome}, name: ada, visits: 5}"; 2]);
 }
 
+/// Concurrent writes to one field merge by its type. The PUT of n2 is the later one.
 #[test]
 fn one_field_of_a_map_merges_as_its_type_does() {
     let mut nodes = Lab::new(2);
+    // n1 and then n2 write the fields dark (enable, disable), high (5, 9), name (ada, eve)
+    // and tags (jazz, opera).
     let n1 = [("dark", enable()), ("high", observe(5)), ("name", put("ada")), ("tags", add(&["jazz"]))];
     let n2 = [("dark", disable()), ("high", observe(9)), ("name", put("eve")), ("tags", add(&["opera"]))];
     nodes.write(N1, "user", fields(n1.to_vec()));
@@ -823,6 +938,8 @@ fn one_field_of_a_map_merges_as_its_type_does() {
     nodes.reads("user", ["{dark: on, high: 9, name: eve, tags: {jazz, opera}, visits: 3}"; 2]);
 }
 
+/// Removing a field removes everything below it that its node has received. A concurrent write
+/// below it survives, without its neighbours.
 #[test]
 fn a_write_in_a_removed_field_stays_alone() {
     let mut nodes = Lab::new(2);
@@ -835,6 +952,8 @@ fn a_write_in_a_removed_field_stays_alone() {
     nodes.reads("user", ["{home: {city: oslo}}", "{home: {city: oslo}}"]);
 }
 
+/// A concurrent increment below a removed field is exact, even if the same node has made the
+/// earlier ones.
 #[test]
 fn an_increment_in_a_removed_field_is_exact() {
     let mut nodes = Lab::new(2);
@@ -847,6 +966,7 @@ fn an_increment_in_a_removed_field_is_exact() {
     nodes.reads("user", ["{stats: {visits: 3}}", "{stats: {visits: 3}}"]);
 }
 
+/// A removal with a context removes only what its client has read.
 #[test]
 fn a_removal_with_a_context_leaves_what_its_client_had_not_seen() {
     let mut nodes = Lab::new(2);
@@ -860,6 +980,8 @@ fn a_removal_with_a_context_leaves_what_its_client_had_not_seen() {
     nodes.reads("user", ["{home: {street: corso}}", "{home: {street: corso}}"]);
 }
 
+/// A context is less exact for a counter in a map. If a node has incremented the counter since the
+/// client read it, the removal keeps all increments of that node. Here n1 has made both 10s.
 #[test]
 fn with_a_context_a_fields_counter_that_its_node_incremented_since_stays_whole() {
     let mut nodes = Lab::new(2);
@@ -869,6 +991,7 @@ fn with_a_context_a_fields_counter_that_its_node_incremented_since_stays_whole()
     nodes.write(N1, "user", field("visits", increment(3)));
     nodes.write(N2, "user", field("likes", increment(3)));
     nodes.exchange();
+    // n2 removes likes and visits with the client's context.
     let removal = fields(vec![("likes", Write::Delete), ("visits", Write::Delete)]);
     nodes.write_seen(N2, "user", removal, &seen);
     nodes.reads("user", ["{likes: 13, visits: 13}", "{likes: 3, visits: 13}"]);
@@ -876,12 +999,15 @@ fn with_a_context_a_fields_counter_that_its_node_incremented_since_stays_whole()
     nodes.reads("user", ["{likes: 3, visits: 13}", "{likes: 3, visits: 13}"]);
 }
 
+/// One request can remove a field and write it again. The concurrent writes of n2 survive.
 #[test]
 fn a_subtree_can_be_removed_and_written_again_in_one_request() {
     let mut nodes = Lab::new(2);
+    // n1 writes user as {home: {city: rome, street: corso}, visits: 10}.
     let before = vec![("home/city", put("rome")), ("home/street", put("corso")), ("visits", increment(10))];
     nodes.write(N1, "user", fields(before));
     nodes.exchange();
+    // n1 removes home and visits, puts oslo at home/city and increments visits, in one request.
     let anew = vec![
         ("home", Write::Delete),
         ("visits", Write::Delete),
@@ -898,6 +1024,7 @@ fn a_subtree_can_be_removed_and_written_again_in_one_request() {
     nodes.reads("user", ["{home: {city: oslo, street: kirkeveien}, visits: 4}"; 2]);
 }
 
+/// An emptied map or field exists until it is deleted.
 #[test]
 fn an_emptied_map_stays_until_it_is_deleted() {
     let mut nodes = Lab::new(2);
@@ -914,6 +1041,7 @@ fn an_emptied_map_stays_until_it_is_deleted() {
     assert!(nodes.content(N1).is_empty() && nodes.content(N2).is_empty());
 }
 
+/// A written field survives a concurrent DELETE of its key.
 #[test]
 fn a_field_outlives_a_concurrent_delete_of_its_key() {
     let mut nodes = Lab::new(2);
@@ -926,6 +1054,8 @@ fn a_field_outlives_a_concurrent_delete_of_its_key() {
     nodes.reads("user", ["{city: oslo}", "{city: oslo}"]);
 }
 
+/// Concurrent writes can give a field several types. It reads as the first type in a fixed order.
+/// The others are kept, and a read can ask for one of them. A removal removes all.
 #[test]
 fn a_field_of_several_types_reads_as_the_first_and_keeps_the_others() {
     let mut nodes = Lab::new(2);
@@ -935,6 +1065,7 @@ fn a_field_of_several_types_reads_as_the_first_and_keeps_the_others() {
     nodes.exchange();
     nodes.reads("user", ["{home: {city: oslo}}", "{home: {city: oslo}}"]);
     assert_eq!(nodes.read_field(N1, "user", "home", None), ("{city: oslo}".into(), vec![Type::Register]));
+    // Read as a register, the field home is rome.
     let as_register = nodes.read_field(N2, "user", "home", Some(Type::Register));
     assert_eq!(as_register, ("rome".into(), vec![Type::Map]));
     nodes.write(N1, "user", field("home", Write::Delete));
@@ -942,8 +1073,11 @@ fn a_field_of_several_types_reads_as_the_first_and_keeps_the_others() {
     nodes.reads("user", ["{}", "{}"]);
 }
 
+/// The order of types is `map`, `multi`, `register`, `set`, `counter`, `max`, `min`, `flag`. A
+/// field that has several types reads as the first of them.
 #[test]
 fn the_types_of_a_field_are_read_in_a_fixed_order() {
+    // Eight nodes write the field home, each as another type.
     let mut nodes = Lab::new(Type::PRECEDENCE.len());
     for (at, key_type) in Type::PRECEDENCE.into_iter().enumerate() {
         let (place, write) = match key_type {
@@ -962,17 +1096,21 @@ fn the_types_of_a_field_are_read_in_a_fixed_order() {
         nodes.write(at, "user", Write::Map(vec![write]));
     }
     nodes.exchange();
+    // The field reads as the map, and the other types are hidden.
     let (read, hidden) = nodes.read_field(N1, "user", "home", None);
     let order = Type::PRECEDENCE.map(Type::as_str).join(", ");
     assert_eq!(order, "map, multi, register, set, counter, max, min, flag");
     assert_eq!((read.as_str(), hidden.as_slice()), ("{city: oslo}", &Type::PRECEDENCE[1..]));
 }
 
+/// A write of another type than the field has is refused with `wrong_type`. So only concurrent
+/// writes can give a field several types.
 #[test]
 fn a_write_that_would_give_a_field_a_second_type_is_refused() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "user", field("home", put("rome")));
     nodes.exchange();
+    // n2 refuses an increment of home, a PUT of home/city and a PUT of the key itself.
     let is = Type::Register;
     let refusals = [field("home", increment(1)), field("home/city", put("oslo")), put("ada")]
         .map(|write| nodes.refused(N2, "user", write_of(write, None, None)));
@@ -986,11 +1124,14 @@ fn a_write_that_would_give_a_field_a_second_type_is_refused() {
 
 // -- atomic batches -------------------------------------------------------------------------------
 
+/// An atomic batch appears at once, but is not isolated. A concurrent write at another node merges
+/// with it, by the rules of each type. Here both nodes sell an item, and n1 also notes the order.
 #[test]
 fn an_atomic_batch_appears_at_once_and_merges_with_a_concurrent_write() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "stock", increment(5));
     nodes.exchange();
+    // In one batch, n1 increments stock by -1 and adds 7 to orders.
     let order = [("stock", increment(-1)), ("orders", add(&["7"]))];
     let answer = nodes.batch(N1, order.map(|(name, write)| (name, write_of(write, None, None))));
     assert!(matches!(&answer, Reply::Batch(replies) if replies.len() == 2), "{answer:?}");
@@ -1002,10 +1143,12 @@ fn an_atomic_batch_appears_at_once_and_merges_with_a_concurrent_write() {
     nodes.reads("orders", ["{7}", "{7}"]);
 }
 
+/// One refused operation refuses the whole batch.
 #[test]
 fn one_refused_operation_refuses_its_whole_batch() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "name", put("ada"));
+    // n1 refuses a batch that increments visits and name.
     let writes = ["visits", "name"].map(|name| (name, write_of(increment(1), None, None)));
     let refusal = Refusal::WrongType { is: Type::Register };
     assert_eq!(nodes.batch(N1, writes), Reply::BatchRefused { position: 1, refusal });
@@ -1016,11 +1159,15 @@ fn one_refused_operation_refuses_its_whole_batch() {
 
 // -- contexts -------------------------------------------------------------------------------------
 
+/// The context of a write may cover more than its client has seen, so use that of a read. If the
+/// write had no context itself, the context of its answer covers everything that the node had. Here
+/// the clear also removes `jazz`, which the client has never read.
 #[test]
 fn the_context_of_an_answer_covers_all_that_its_replica_had() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "tags", add(&["jazz"]));
     nodes.exchange();
+    // A client adds robots at n1, and keeps the context of the answer.
     let answer = nodes.ask(N1, "tags", write_of(add(&["robots"]), None, None));
     let Reply::Written { context, .. } = answer else { panic!("an add is written: {answer:?}") };
     nodes.write_seen(N1, "tags", clear(), &context);
@@ -1028,6 +1175,8 @@ fn the_context_of_an_answer_covers_all_that_its_replica_had() {
     nodes.reads("tags", ["{}", "{}"]);
 }
 
+/// A write with a context returns a context that covers the same, and the write itself. So a client
+/// can use it for its next write, and removes nothing that it has not seen.
 #[test]
 fn the_context_of_an_answer_to_a_request_with_one_covers_that_and_the_write() {
     let mut nodes = Lab::new(2);
@@ -1042,6 +1191,8 @@ fn the_context_of_an_answer_to_a_request_with_one_covers_that_and_the_write() {
     nodes.reads("tags", ["{opera}", "{opera}"]);
 }
 
+/// The context of an answer that shows the whole value covers that value, as after a read. This is
+/// so for counters, flags, `max` and `min`.
 #[test]
 fn the_context_of_an_answer_that_shows_the_value_covers_it() {
     let mut nodes = Lab::new(2);
@@ -1056,6 +1207,9 @@ fn the_context_of_an_answer_that_shows_the_value_covers_it() {
     nodes.reads("visits", ["0", "0"]);
 }
 
+/// A write removes nothing that its node has not received, even if the context covers it. The
+/// client read `jazz` and `opera` at n2, and clears at n1. n1 has not received `opera` yet, so
+/// `opera` survives.
 #[test]
 fn a_context_from_another_node_takes_away_no_more_than_this_replica_has() {
     let mut nodes = Lab::new(2);
@@ -1079,6 +1233,10 @@ fn nodes_with_tombstones() -> Lab {
     nodes
 }
 
+/// Removed data is never read, even before it is purged. A DELETE, a clear or the removal of a
+/// field is one small write, however much it removes. If it covers more than 1,000 rows, the node
+/// hides them at once, and purges them in the background. In the cases of this section, the limit
+/// is four rows.
 #[test]
 fn what_was_removed_is_not_read_before_it_is_purged() {
     let mut nodes = nodes_with_tombstones();
@@ -1094,6 +1252,7 @@ fn what_was_removed_is_not_read_before_it_is_purged() {
     nodes.reads("tags", ["{}", "{}"]);
 }
 
+/// An add wins over a concurrent large clear, before and after the purge.
 #[test]
 fn an_add_outlives_a_concurrent_large_clear() {
     let mut nodes = nodes_with_tombstones();
@@ -1109,9 +1268,12 @@ fn an_add_outlives_a_concurrent_large_clear() {
     nodes.reads("tags", ["{f, g}", "{f, g}"]);
 }
 
+/// A write below a large field survives the concurrent removal of that field. Increments are exact
+/// there too.
 #[test]
 fn a_field_outlives_a_concurrent_large_removal() {
     let mut nodes = nodes_with_tombstones();
+    // n1 puts x at home/a to home/e.
     let names = ["home/a", "home/b", "home/c", "home/d", "home/e"];
     nodes.write(N1, "user", fields(names.map(|name| (name, put("x"))).to_vec()));
     nodes.write(N1, "user", field("home/visits", increment(10)));
@@ -1126,13 +1288,17 @@ fn a_field_outlives_a_concurrent_large_removal() {
     nodes.reads("user", ["{home: {a: y, visits: 3}}", "{home: {a: y, visits: 3}}"]);
 }
 
+/// One request can remove a large field and write it again. A restart before the purge makes no
+/// difference.
 #[test]
 fn a_large_subtree_can_be_removed_and_written_again_in_one_request() {
     let mut nodes = nodes_with_tombstones();
+    // n1 puts x at home/a to home/e.
     let names = ["home/a", "home/b", "home/c", "home/d", "home/e"];
     nodes.write(N1, "user", fields(names.map(|name| (name, put("x"))).to_vec()));
     nodes.write(N1, "user", field("home/tags", add(&["jazz"])));
     nodes.exchange();
+    // n1 removes home, puts z at home/a and adds opera to home/tags, in one request.
     let anew = vec![("home", Write::Delete), ("home/a", put("z")), ("home/tags", add(&["opera"]))];
     nodes.write(N1, "user", fields(anew));
     nodes.write(N2, "user", field("home/b", put("y")));
@@ -1151,24 +1317,34 @@ fn a_large_subtree_can_be_removed_and_written_again_in_one_request() {
     assert_eq!(nodes.root(N1), nodes.root(N2));
 }
 
+/// A node has no checksum of a shard until the purge is done. Nodes compare checksums to find out
+/// whether they agree, and hidden rows would make them differ. `/v1/cluster/convergence` shows the
+/// checksum as `root`.
 #[test]
 fn a_replica_has_no_root_until_it_is_purged() {
     let mut nodes = nodes_with_tombstones();
     nodes.write(N1, "tags", add(&["a", "b", "c", "d", "e", "f"]));
     nodes.exchange();
+    // Both nodes have a checksum, until the clear reaches them.
     let full = nodes.root(N1).expect("there is no removal in progress");
     nodes.write(N1, "tags", clear());
     assert_eq!((nodes.root(N1), nodes.root(N2)), (None, Some(full)));
     nodes.exchange();
     nodes.work(N2);
+    // Only n2 has a checksum.
     assert_eq!(nodes.root(N1), None);
     nodes.work(N1);
+    // Both nodes have the same checksum.
     assert!(nodes.root(N1).is_some_and(|root| root != full), "the removal is purged");
     assert_eq!(nodes.root(N1), nodes.root(N2));
 }
 
 // -- keys of two types ----------------------------------------------------------------------------
 
+/// A key that two nodes create under two types keeps both. A read without `?type=` is refused with
+/// `type_conflict`, and the answer lists the types. A read with `?type=` returns the value of that
+/// type. The buckets of Redis show one type instead, and add a counter to a register that is an
+/// integer.
 #[test]
 fn a_key_created_under_two_types_keeps_both() {
     let mut nodes = Lab::new(2);
@@ -1181,12 +1357,14 @@ fn a_key_created_under_two_types_keeps_both() {
     assert_eq!(nodes.read_as(N2, "k", Type::Counter), "5");
 }
 
+/// A write to a key of two types must name the type, and changes only the value of that type.
 #[test]
 fn a_write_to_a_key_of_two_types_says_which_it_means() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "k", put("ada"));
     nodes.write(N2, "k", increment(5));
     nodes.exchange();
+    // The key has two types.
     let types = vec![Type::Register, Type::Counter];
     assert_eq!(nodes.refused(N1, "k", write_of(put("eve"), None, None)), Refusal::TypeConflict { types });
     nodes.write_as(N1, "k", Type::Register, put("eve"));
@@ -1196,6 +1374,7 @@ fn a_write_to_a_key_of_two_types_says_which_it_means() {
     assert_eq!(nodes.read_as(N1, "k", Type::Counter), "6");
 }
 
+/// A DELETE of one type ends the conflict. In HTTP it has a parameter like `?type=register`.
 #[test]
 fn a_delete_of_one_type_ends_the_conflict() {
     let mut nodes = Lab::new(2);
@@ -1208,6 +1387,7 @@ fn a_delete_of_one_type_ends_the_conflict() {
     nodes.reads("k", ["5", "5"]);
 }
 
+/// A DELETE without a type removes all types.
 #[test]
 fn a_delete_without_a_type_takes_away_all_that_its_replica_sees() {
     let mut nodes = Lab::new(2);
@@ -1220,6 +1400,7 @@ fn a_delete_without_a_type_takes_away_all_that_its_replica_sees() {
     nodes.reads("k", ["none", "none"]);
 }
 
+/// Any two types can conflict, here a map and a flag.
 #[test]
 fn a_map_and_a_flag_are_two_types() {
     let mut nodes = Lab::new(2);
@@ -1236,6 +1417,7 @@ fn a_map_and_a_flag_are_two_types() {
     nodes.reads("k", ["{name: eve}", "{name: eve}"]);
 }
 
+/// The types `register` and `multi` conflict, although both accept a PUT.
 #[test]
 fn a_register_and_a_multi_are_two_types() {
     let mut nodes = Lab::new(2);
@@ -1248,6 +1430,7 @@ fn a_register_and_a_multi_are_two_types() {
     nodes.reads("k", ["eve", "eve"]);
 }
 
+/// Two nodes may create a key under the same type. That is not a conflict.
 #[test]
 fn a_key_created_twice_under_one_type_is_no_conflict() {
     let mut nodes = Lab::new(2);
@@ -1260,6 +1443,10 @@ fn a_key_created_twice_under_one_type_is_no_conflict() {
     nodes.reads("k", ["none", "none"]);
 }
 
+/// A concurrent write can be hidden by a new type. n1 deletes the set and creates a register under
+/// the same key. n2 adds a member to the set at the same time. The key is now a register, and the
+/// member is hidden without a conflict. If you delete the key *as a register*, the set appears. A
+/// DELETE without a type removes both.
 #[test]
 fn content_without_a_head_is_hidden_while_the_key_has_a_head_of_another_type() {
     let mut nodes = Lab::new(2);
@@ -1277,12 +1464,16 @@ fn content_without_a_head_is_hidden_while_the_key_has_a_head_of_another_type() {
     nodes.reads("k", ["{opera}", "{opera}"]);
 }
 
+/// An operation that does not fit the type of the key is refused with `wrong_type`, and changes
+/// nothing.
 #[test]
 fn a_type_that_the_key_does_not_have_is_refused() {
     let mut nodes = Lab::new(2);
     nodes.write(N1, "k", put("ada"));
+    // The key is a register.
     let is = Type::Register;
     assert_eq!(nodes.refused(N1, "k", write_of(increment(1), None, None)), Refusal::WrongType { is });
+    // The next PUT names the type `set`.
     let named = Type::Set;
     assert_eq!(nodes.refused(N1, "k", write_of(put("x"), Some(named), None)), Refusal::TypeMisfit { named });
     nodes.exchange();
@@ -1300,10 +1491,13 @@ fn nodes_with_expiring(write: Write) -> Lab {
     nodes
 }
 
+/// A key expires on all nodes at the same time. A clock only hides the key. A node deletes its rows
+/// a few seconds later, after it has asked the other replicas whether anybody has extended the key.
 #[test]
 fn a_key_expires_on_all_nodes_at_the_same_time() {
     let mut nodes = nodes_with_expiring(put("ada"));
     nodes.reads("k", ["ada", "ada"]);
+    // 1000 ms pass.
     nodes.now_ms += 1_000;
     nodes.reads("k", ["none", "none"]);
     assert_eq!([N1, N2].map(|at| heads(&nodes, at)), [1, 1]);
@@ -1312,6 +1506,7 @@ fn a_key_expires_on_all_nodes_at_the_same_time() {
     nodes.reads("k", ["none", "none"]);
 }
 
+/// A concurrent PUT wins over the expiry.
 #[test]
 fn a_put_outlives_a_concurrent_expiry() {
     let mut nodes = nodes_with_expiring(put("ada"));
@@ -1322,6 +1517,9 @@ fn a_put_outlives_a_concurrent_expiry() {
     nodes.reads("k", ["eve", "eve"]);
 }
 
+/// A concurrent `expire` or `persist` wins over the expiry. To the clients of n1 the key comes
+/// back, because n1 did not know that its TTL was extended. It then also has what they wrote
+/// meanwhile.
 #[test]
 fn a_new_expiry_time_outlives_a_concurrent_expiry() {
     let mut nodes = nodes_with_expiring(add(&["jazz"]));
@@ -1334,6 +1532,8 @@ fn a_new_expiry_time_outlives_a_concurrent_expiry() {
     nodes.reads("k", ["{jazz, opera}", "{jazz, opera}"]);
 }
 
+/// A concurrent increment does not survive the expiry. It belongs to the expired key, however late
+/// it arrives.
 #[test]
 fn an_increment_does_not_outlive_a_concurrent_expiry() {
     let mut nodes = nodes_with_expiring(increment(5));
@@ -1349,6 +1549,7 @@ fn an_increment_does_not_outlive_a_concurrent_expiry() {
     assert_eq!([N1, N2].map(|at| nodes.content(at).len()), [2, 2], "a head and a slot");
 }
 
+/// The latest of concurrent expiry times counts. `persist` is later than any time.
 #[test]
 fn the_latest_of_concurrent_expiry_times_counts() {
     let mut nodes = nodes_with_expiring(put("ada"));
@@ -1360,6 +1561,8 @@ fn the_latest_of_concurrent_expiry_times_counts() {
     nodes.reads("k", ["ada", "ada"]);
 }
 
+/// A new expiry time does not bring back an old value. n2 extends the TTL of `ada` after n1 has
+/// replaced it.
 #[test]
 fn a_new_expiry_time_does_not_bring_back_an_old_value() {
     let mut nodes = nodes_with_expiring(put("ada"));
@@ -1370,6 +1573,8 @@ fn a_new_expiry_time_does_not_bring_back_an_old_value() {
     nodes.reads("k", ["eve", "eve"]);
 }
 
+/// A DELETE wins over a concurrent `expire`. A concurrent PUT or add survives a DELETE, so extend a
+/// login with `expire`, not with a PUT.
 #[test]
 fn a_delete_wins_over_a_concurrent_expiry_time() {
     let mut nodes = nodes_with_expiring(put("ada"));
@@ -1380,20 +1585,4 @@ fn a_delete_wins_over_a_concurrent_expiry_time() {
     nodes.reads("k", ["none", "none"]);
     nodes.purge();
     assert_eq!([N1, N2].map(|at| heads(&nodes, at)), [0, 0]);
-}
-
-// -- the page -------------------------------------------------------------------------------------
-
-#[test]
-fn the_page_names_every_test_of_this_file_and_no_other() {
-    let here: Vec<&str> = include_str!("consistency.rs")
-        .split("#[test]\nfn ")
-        .skip(1)
-        .filter_map(|rest| rest.split('(').next())
-        .filter(|name| !name.starts_with("the_page_"))
-        .collect();
-    let page = concat!(include_str!("../../docs/replication.md"), include_str!("../../docs/types.md"));
-    let named: Vec<&str> = page.split("Test: `").skip(1).filter_map(|rest| rest.split('`').next()).collect();
-    assert!(here.len() > 30, "the tests of this file were not found");
-    assert_eq!(here, named, "the page has the tests in the same order");
 }

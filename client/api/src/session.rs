@@ -12,6 +12,11 @@
 //!   clients may merge the tokens of parallel calls, and need not ask a node for it.
 //! - A token that would be longer than [`TOKEN_BYTES_MAX`] is *partial*: it leaves out the last
 //!   shards. What the client has seen of them is unknown, so they must be read at the level `all`.
+//!
+//! The version is 1, and `cluster` is the beginning of the cluster's id. After shard 5, a gap of 0
+//! means shard 6. Shards ascend, and so do the origins of a shard: any other encoding is invalid.
+//! To merge two tokens, take the deltas of both for each shard, and of each origin only the last
+//! one. If one token is partial, leave out the shards that it lacks.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

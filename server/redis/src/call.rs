@@ -25,10 +25,12 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Maximum number of rows that a command, MULTI or script touches in a transaction. The slowest
-/// commands then hold up the other writes for several seconds.
+/// Maximum number of keys, members and fields that a writing command, `MULTI` or script touches.
+/// Beyond it, all its writes are undone. The content of a deleted or replaced key does not count,
+/// but that of a renamed or copied one does. The slowest commands hold up other writes for seconds.
 pub(crate) const ROWS_MAX: usize = 250_000;
-/// Maximum number of bytes that it reads and writes. A snapshot has this limit too.
+/// Maximum size of the data that a command, `MULTI` or script reads and writes, in bytes. Beyond
+/// it, it fails and changes nothing: use `SCAN`, `HSCAN`, `SSCAN` or `ZSCAN`.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 /// Maximum number of rows that a trim counts before its elements.
 const TRIM_READS_MAX: usize = 3;

@@ -8,13 +8,15 @@
 use crate::inline;
 use meridian_core::types::plain::integer;
 
-/// Maximum size of a request, or of all requests of a MULTI, in bytes.
+/// Maximum size of a command, or of a `MULTI` with its watched keys, in bytes. Each argument counts
+/// 16 bytes more, and `EVALSHA` counts with its script. A longer command closes the connection.
+/// After a longer `MULTI`, `EXEC` runs nothing.
 pub const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// Bytes that a word counts besides its content.
 const WORD_BYTES: usize = 16;
 /// Maximum length of a line with a number.
 const LINE_BYTES_MAX: usize = 32;
-/// Maximum length of an inline command, as in Redis.
+/// Maximum length of an inline command, as in Redis. A longer one closes the connection.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of words for which memory is reserved before they arrive.
 const RESERVED_WORDS_MAX: usize = 16;

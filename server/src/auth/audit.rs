@@ -13,7 +13,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 pub const AUDIT: &str = "audit";
 /// Target of the request log.
 pub const REQUEST: &str = "request";
-/// Maximum number of refusals that are logged in a second. Further ones are only counted.
+/// Maximum number of refusals in the audit log in a second. Further ones are only counted.
 const REFUSALS_MAX: u32 = 10;
 /// Maximum length of a client's text in the log, in bytes. The rest is left out.
 const TEXT_BYTES_MAX: usize = 512;

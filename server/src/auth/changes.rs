@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Maximum number of tokens. At the limit expired ones are deleted, or a new one is refused.
+/// Maximum number of tokens. At the limit expired ones are deleted. If none has expired, a new one
+/// is 409 `token_conflict`.
 const TOKENS_MAX: usize = 1_000;
 /// Maximum number of ended tokens that one change deletes. Later changes delete the others.
 const DELETIONS_MAX: usize = 100;

@@ -17,11 +17,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub const RATE_USED_UP: &str = "the rate of the token";
 pub use meridian_api::token::SECRET_PREFIX;
 
-/// Maximum length of a token's name, in bytes. A longer one is refused.
+/// Maximum length of a token's name, in bytes. A longer one is 400 `invalid_parameter`.
 const NAME_BYTES_MAX: usize = 64;
-/// Maximum number of buckets of a token. More are refused.
+/// Maximum number of buckets of a token. More is 400 `invalid_parameter`.
 const BUCKETS_MAX: usize = 32;
-/// Maximum rate, in requests a second. A higher one is refused.
+/// Maximum `--rate` of a token, in requests a second at each node. Requests beyond a token's rate
+/// are 429 `rate_limited`.
 const RATE_MAX: u32 = 1_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
 

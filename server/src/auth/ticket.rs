@@ -15,7 +15,8 @@ use meridian_core::base::expiry::ClusterTime;
 use meridian_core::query::feed::Selection;
 use ring::hmac;
 
-/// Time for which a ticket opens its watch, in milliseconds.
+/// Time for which a ticket opens its watch, in milliseconds. An older one is 401 `unauthorized`,
+/// but an open watch goes on.
 pub(super) const TICKET_MS: u64 = 60_000;
 
 /// The key that signs tickets.

@@ -11,7 +11,8 @@ use meridian_api::error::Code;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum bytes of a POST's body. A longer one is refused.
+/// Maximum size of a POST's body, in bytes. For merging keys it is 1.5 times `value-bytes-max` if
+/// that is more. A longer body is 413 `request_too_large`.
 pub(super) const POST_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the maximum bytes of a POST for merging keys. Any value of a field fits in base64.

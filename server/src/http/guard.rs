@@ -11,7 +11,7 @@ use meridian_api::error::Code;
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-/// Maximum bytes of a request's head. hyper's buffer has the same limit, and reads a little more.
+/// Maximum size of a request's line and headers, in bytes. More is 431 `headers_too_large`.
 pub(super) const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Refuses a head that is too large.

@@ -130,12 +130,13 @@ impl Load {
             (
                 &self.redis_reads,
                 "meridian_redis_read_seconds",
-                "Seconds to answer a Redis command that reads",
+                "Seconds to answer a Redis command that reads; in a pipeline, those of the whole pipeline",
             ),
             (
                 &self.redis_writes,
                 "meridian_redis_write_seconds",
-                "Seconds to answer a Redis command that writes, including its sync to disk",
+                "Seconds to answer a Redis command that writes, including its sync to disk; in a pipeline, \
+                 those of the whole pipeline",
             ),
         ]
         .map(|(latencies, name, help)| latencies.render(name, help))

@@ -13,7 +13,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
-/// Bytes of requests, and of replies, that a connection holds without a reservation.
+/// Size of requests, and of replies, that a connection holds without a reservation, in bytes.
+/// Commands with no more data never wait for memory.
 pub(crate) const UNCOUNTED_BYTES: usize = 64 << 10;
 /// Maximum bytes of a modest reservation.
 pub(crate) const MODEST_BYTES_MAX: usize = 4 << 20;

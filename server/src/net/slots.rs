@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-/// Maximum time that a new connection waits for a slot. Then it is refused.
+/// Maximum time that a new connection waits while `http-connections-max` are open and none is idle.
+/// Then it is refused with 503 `overloaded`, except for `/healthz` and `/readyz`.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Slots for open connections.

@@ -1,4 +1,11 @@
 //! Threads that wait for a slow disk, so that those which serve many clients need not.
+//!
+//! - Redis commands and scripts rehearse with their real code, on a store that forgets writes.
+//!   Scripts get 25 ms and 4 MiB for that, and log nothing.
+//! - The deltas of peers are rehearsed on 64 further threads, up to 64 messages of a stream at a
+//!   time. They reach the driver in their order.
+//! - Purges and repairs announce the scattered rows of a portion (`Read::fetch`). While the disk is
+//!   slow, 64 threads fetch them together, so the driver waits for a few reads instead of hundreds.
 
 use crate::node::handle::NodeHandle;
 use crate::node::published::Published;

@@ -4,6 +4,9 @@
 //! One sync covers all turns that were written before it (group commit). So the more turns are
 //! under way, the less each costs, and none waits for a timer. Turns with only background work have
 //! no replies. They are synced with the next other turn, or after a delay.
+//!
+//! If the database fails, the replies that were not released are never released, and the process
+//! stops. The replies of a sync go to each HTTP thread in one piece, to save system calls.
 
 use crate::disk::data_dir::{DataDir, Mark};
 use crate::disk::rocks::Rocks;

@@ -34,7 +34,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
-/// Maximum number of requests that wait for the driver. At the limit further ones are refused.
+/// Maximum number of requests that wait for a node's writing thread. Further ones are 503
+/// `overloaded`.
 const REQUESTS_MAX: usize = 4096;
 /// Maximum number of peers' messages that wait for the driver. At the limit no further ones are
 /// read from peers. The limit is separate, so that messages cannot crowd out requests.

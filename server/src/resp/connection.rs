@@ -30,7 +30,7 @@ use std::{io, mem};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-/// Maximum size of a request before AUTH, in bytes.
+/// Maximum size of a command before `AUTH`, in bytes. A longer one closes the connection.
 const GREETING_BYTES_MAX: usize = 16 << 10;
 /// Bytes of unsent replies from which messages stay with the subscriptions.
 const UNSENT_MESSAGE_BYTES_MAX: usize = 64 << 10;

@@ -12,9 +12,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// Bytes that a client with a reservation must send or read in each [`PACE_TIME`]. Otherwise its
-/// connection is closed if others wait for that memory.
+/// Minimum that a client with reserved memory must send or read in each period, in bytes. Otherwise
+/// its connection is closed if others wait for that memory.
 const PACE_BYTES: usize = 256 << 10;
+/// Length of that period.
 const PACE_TIME: Duration = Duration::from_secs(10);
 /// Maximum counted bytes that are left when a large request has run: the beginning of the next one.
 const LEFT_BYTES_MAX: usize = 256 << 10;

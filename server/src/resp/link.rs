@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 /// Bytes that a read may bring at least. Larger buffers are freed when they are empty.
 const BUFFER_BYTES: usize = 16 << 10;
-/// Bytes of unsent replies at which no further command runs.
+/// Size of a connection's unsent replies at which no further command of it runs, in bytes.
 const UNSENT_BYTES_MAX: usize = 64 << 20;
 /// Maximum time for which a client with that many unsent replies may read nothing. Then its
 /// connection is closed.

@@ -22,7 +22,7 @@ pub(super) fn check_hold(holds_version: bool, data_dir: &DataDir) -> anyhow::Res
         !holds_version || data_dir.format()? >= FORMAT_PREVIOUS,
         "cannot hold the version: {} has data format 9 or earlier, to which there is no way back. Nothing was \
          changed. Finish the switch to format 10 with the release 0.2.0 first; or stop all nodes, back up their \
-         directories, and start them without --hold-version",
+         directories, and start them without --hold-version. See docs/reference/older-releases.md",
         data_dir.path().display()
     );
     Ok(())

@@ -1,4 +1,4 @@
-//! The JSON lines of exports and backups. `docs/data.md` and `docs/backup.md` describe them.
+//! The JSON lines of exports and backups. `docs/reference/formats.md` describes them.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -32,8 +32,8 @@ use meridian_core::types::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// Maximum bytes of the values that a batch reads. The read that exceeds it is still answered, and
-/// further ones are refused.
+/// Maximum size of the values that a batch reads, in bytes. The read that exceeds it is still
+/// answered, and further ones are 400 `page_required`.
 const VALUES_BYTES_MAX: usize = 4 << 20;
 
 impl Service {

@@ -26,9 +26,10 @@ const EXACT_WORK: u64 = 10_000;
 const SAMPLE_WORK: u64 = 3_000;
 /// Number of shards that join the sample together. The median of three ignores one with a tag.
 const SAMPLE_SHARDS: usize = 3;
-/// Maximum work for a bucket. Then its sizes are reported as too low.
+/// Maximum number of small keys that a node reads for the size of a bucket. Then the size is too
+/// low, and has `"more":true`.
 const BUCKET_WORK_MAX: u64 = 160_000;
-/// Maximum time for a bucket that has a key, with the same effect.
+/// Maximum time for the size of a bucket, once a key is found. The effect is the same.
 pub(super) const BUCKET_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time after which a page ends with the bucket that is being read.
 pub(super) const PAGE_TIME: Duration = Duration::from_secs(1);

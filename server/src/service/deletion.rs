@@ -18,8 +18,8 @@ use meridian_core::query::listing::{Entry, Position, Query};
 use meridian_core::replica::write::{Write, WriteRequest};
 use meridian_core::strong::{KeyAction, KeyOperation, Precondition, StrongReply, StrongRequest};
 
-/// Maximum number of keys that a step deletes at a level above `local`, where each is a call of its
-/// own. Further keys are left to the next step.
+/// Maximum number of keys that one step of deleting a prefix takes at a level above `local`. Each
+/// key is a call of its own there. The step ends with `next`.
 const LEVEL_KEYS_MAX: usize = 250;
 /// The caller of the calls of a step whose rights are checked. A client that may only write needs
 /// the listing too, and does not see it.

@@ -17,7 +17,8 @@ use futures_util::future::try_join_all;
 use meridian_core::query::listing::{Entry, Position, Query};
 use meridian_core::store::storage::prefix_end;
 
-/// Maximum bytes of one node's page. The page ends before the entry that exceeds it.
+/// Maximum size of one node's page of a listing, in bytes. The page ends with `next`, before the
+/// entry that exceeds it.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
 impl Service {

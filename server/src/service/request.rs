@@ -26,9 +26,9 @@ use std::time::Duration;
 
 /// Time for which a call waits for its level if it does not say so.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum of this time. A longer one is refused.
+/// Maximum `timeout` or `wait` of a request. A longer one is 400 `invalid_parameter`.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// Maximum number of entries in a page. More are refused.
+/// Maximum number of entries in a page. A higher `limit` is 400 `invalid_parameter`.
 pub(crate) const LIMIT_MAX: usize = 1_000;
 
 /// Some shards.

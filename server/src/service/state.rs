@@ -29,13 +29,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
-/// Maximum number of pages of listings that are read at the same time. Further ones wait.
+/// Maximum number of pages of listings that a node reads at the same time. Further ones wait for up
+/// to 30 s, and are then 503 `overloaded`.
 const LISTINGS_MAX: usize = 4;
 /// Maximum number of shorter reads of many rows at the same time. Further ones wait.
 const LONG_READS_MAX: usize = 8;
-/// Maximum number of parts of backups that are read at the same time. Further ones are refused.
+/// Maximum number of parts of backups that a node reads at the same time. Further ones are 503
+/// `overloaded`.
 const BACKUP_PARTS_MAX: usize = 16;
-/// Maximum number of watchers. They take at most 7 of 10 connections. Further ones are refused.
+/// Maximum number of watches and waits for an element at a node. They also take at most 70 % of the
+/// connections. Further ones are 503 `overloaded`.
 const WATCHERS_MAX: usize = 7_000;
 /// Maximum number of followers of the log that read their keys before requests get a turn.
 const FOLLOWERS_MAX: usize = 16;

@@ -222,7 +222,7 @@ async fn fields_of_a_map_change_together() {
         tags: Vec<String>,
     }
     let user: Option<User> = ada.get_as().await.expect("a read");
-    // The counter keeps its whole count, because its node has counted on: docs/types.md.
+    // The counter stays whole, because its node has counted on: docs/reference/merges.md.
     assert_eq!(user, Some(User { visits: 3, on: false, tags: vec!["new".into()] }));
     ada.change().reset("visits").await.expect("a write");
     assert_eq!(ada.get_field("visits").await.expect("a read"), Some(0));

@@ -5,7 +5,7 @@
 //! others. One node of each partition takes writes. Then the partitions settle, and each node must
 //! return what the model says for every key, and list exactly the keys that exist. The model knows
 //! what each node and client has seen, so there is only one correct answer, and it follows from
-//! `docs/types.md`.
+//! `docs/reference/merges.md`.
 //!
 //! A failure prints the seed of its episode and the history of the key.
 

@@ -224,7 +224,7 @@ fn same(space: Space, name: &[u8], body: &[u8]) -> bool {
     true
 }
 
-/// Adds the checksum, as described in `docs/storage.md`.
+/// Adds the checksum, as described in core's `store/rows/mod.rs`.
 fn with_checksum(space: Space, name: &[u8], body: &[u8]) -> Vec<u8> {
     let sum = xxh3_64_with_seed(body, xxh3_64_with_seed(name, space as u64)) as u32;
     [body, &sum.to_be_bytes()].concat()

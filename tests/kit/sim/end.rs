@@ -1,4 +1,8 @@
 //! The end of a run: stops all faults, waits until the nodes converge, and checks the history.
+//!
+//! Clients stop, and the faults end 8 s later. The deadline follows from the timers of the
+//! protocol, the links and the faults of the run. The time until the operator accepts a loss does
+//! not count. Then all nodes must hold the same rows, byte for byte.
 
 use super::Simulation;
 use super::damage::Cause;

@@ -1,5 +1,5 @@
-//! The exception that `docs/types.md` states for counters: a node that is no member, and stays away
-//! for longer than the expiry grace, loses its increments of counters that were reset meanwhile.
+//! The exception that core's `types::expiry` has for counters: a node that is no member, and is
+//! away beyond the expiry grace, loses its increments of counters that were reset meanwhile.
 
 use super::Simulation;
 use super::damage::Cause;

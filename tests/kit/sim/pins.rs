@@ -3,6 +3,9 @@
 //!
 //! The promise: an answered write counts once, and any other at most once. A write may be missing
 //! if it was destroyed with the last disk that had it. Nothing excuses one that counts twice.
+//!
+//! A disk is replaced about every 8 seconds, which excuses about 13 % of the writes. CI allows 20
+//! %.
 
 use super::Simulation;
 use super::machine::{MachineClock, index_of};

@@ -2,6 +2,18 @@
 //!
 //! `REDIS_COMMANDS` sets the number of commands for databases that merge. A queue database gets a
 //! quarter as many. `REDIS_SEED` is the seed of each test's first round.
+//!
+//! Replies, error texts and the final data must be equal, with these exceptions:
+//!
+//! - Members, fields and keys may have any order, and a scan counts as a whole iteration.
+//! - Times that count from now may differ by two minutes.
+//! - Of `SPOP`, the number of members counts, and the union of those popped and those left.
+//! - An error replaces the quoted bytes that are not UTF-8.
+//! - `HELLO`, `INFO`, `COMMAND`, `CLIENT`, `CONFIG` and `TIME` describe the server.
+//!
+//! Not sent are the documented differences: errors of Lua's own operators, a `SET` with a past time
+//! after `WATCH`, keys outside 1 to 4,096 bytes, TTLs of over 100 years, and a saturating `BITFIELD
+//! SET` of a number near −2⁶³.
 
 mod commands;
 mod compare;

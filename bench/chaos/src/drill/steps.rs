@@ -100,7 +100,7 @@ impl Maintenance {
         self.cluster.nodes.iter().fold(self.logs.clone(), |logs, node| logs + &log_of(node))
     }
 
-    /// Removes a running node, as `docs/operations.md` says.
+    /// Removes a running node, as `docs/runbook.md` says.
     fn remove(&mut self, at: usize, look: Look<'_>) -> Result<()> {
         let node = &self.cluster.nodes[at];
         self.cluster.nodes[NODES].command(&format!("members/{}/remove", node.name()))?;

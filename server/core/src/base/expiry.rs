@@ -25,7 +25,8 @@ impl Generation {
     pub const ALL: Range<Generation> = Generation::FIRST..Generation::END;
 }
 
-/// Maximum time to live of a key, in milliseconds: 100 years of 365 days. A longer one is refused.
+/// Maximum time to live of a key, in milliseconds. Over HTTP a longer one is 400. Redis commands
+/// cut it to this time.
 pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 60 * 60 * 1_000;
 
 /// The time to live of a key.

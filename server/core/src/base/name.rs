@@ -11,13 +11,15 @@ use core::fmt;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3;
 
-/// Maximum length of a bucket name, in bytes. A longer one is refused.
+/// Maximum length of a bucket name, in bytes. A longer one is 400 `bucket_invalid`.
 pub const BUCKET_BYTES_MAX: usize = 128;
-/// Maximum length of a key, in bytes. A longer one is refused.
+/// Maximum length of a key, in bytes. A longer one is 414 `key_too_long`. Redis commands refuse it
+/// too, and also an empty key. The name of a strong queue must be 17 bytes shorter.
 pub const KEY_BYTES_MAX: usize = 4096;
-/// Maximum length of a set member, in bytes. A longer one is refused.
+/// Maximum length of a set member, in bytes. A longer one is 400 `body_invalid`, or
+/// `invalid_parameter` in a query.
 pub const MEMBER_BYTES_MAX: usize = 4096;
-/// Maximum length of a content type, in bytes. A longer one is refused.
+/// Maximum length of a content type, in bytes. A longer one is 400 `invalid_parameter`.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 255;
 
 /// Number of databases of the Redis protocol that merge. Each is a bucket.

@@ -14,9 +14,11 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Maximum number of fields in a path. A deeper path is refused.
+/// Maximum number of names in the path of a field. A deeper path is 400 `body_invalid`, or
+/// `invalid_parameter` in a query. A JSON document may use one name fewer.
 pub const DEPTH_MAX: usize = 32;
-/// Maximum number of bytes of all names in a path. A longer path is refused.
+/// Maximum length of all names in the path of a field, in bytes. A longer path is 400
+/// `body_invalid`, or `invalid_parameter` in a query.
 pub const PATH_BYTES_MAX: usize = 4096;
 
 /// The name of a map's field: 0 to 4,096 arbitrary bytes. Fields are sorted by their bytes.

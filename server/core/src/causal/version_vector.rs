@@ -20,8 +20,9 @@ use core::cmp::Reverse;
 use core::fmt;
 use core::iter::successors;
 
-/// Maximum number of origins that a vector lists. A full replica applies no delta of another
-/// origin: a client's write is refused, and a peer's delta stays at the peer.
+/// Maximum number of origins in a shard: node starts and moves while one of its replicas is away. A
+/// node that starts later refuses writes with 503 `origins_full`, until the absent node returns or
+/// is removed. A peer's delta stays at the peer. `meridian_origins_max` shows the highest count.
 pub const ORIGINS_MAX: usize = 1024;
 
 /// The set of applied deltas: for each origin, all deltas up to a sequence.

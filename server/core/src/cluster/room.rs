@@ -3,6 +3,26 @@
 //! Removals free space, so they may use the disk's reserve. A change of an expiry time counts as
 //! one. But deltas are applied in causal order, so a part of the reserve is also given to the
 //! writes that a removal waits for.
+//!
+//! | free space | from clients | from peers |
+//! |---|---|---|
+//! | the reserve or more | everything | everything |
+//! | from three quarters of it | removals, and the writes of workers | removals, and the writes that they wait for |
+//! | from 16 MiB, or a quarter if that is less | removals | removals that wait for no write |
+//! | less | nothing | nothing |
+//!
+//! The push of an `LMOVE` counts as a removal, or a full peer would take only the half that
+//! removes. A worker must record the task that it has taken. So its writes are those of a script
+//! after it has taken an element, and all writes to the database but pushes for a minute after a
+//! blocking pop. Workers use several connections, so their writes cannot be told from others.
+//!
+//! The reserve grows if the next flush and compaction would leave less than 128 MiB, as after a
+//! burst of writes: a compaction deletes its old tables only at its end.
+//!
+//! Below the reserve a node remembers which peer has what, and gives up repairs that are still
+//! fetching. When there is space again, it pulls or repairs at once. A repair that is being
+//! installed continues, since its data is on the disk already. The small system shard is always
+//! replicated, so that the revocation of an access token does not wait.
 
 use crate::base::id::Dot;
 use crate::base::name::DATABASES_ALL;

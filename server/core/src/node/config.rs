@@ -23,8 +23,8 @@ pub struct Config {
     /// True if the node may belong to a cluster that its disk does not know. It then decides
     /// nothing about the version until [`super::Input::Joined`].
     pub joins: bool,
-    /// Maximum time by which a remote stamp may raise the clock above the own wall time, in
-    /// milliseconds.
+    /// Maximum time by which another node's clock may move this node's clock ahead, in
+    /// milliseconds. The node with the faster clock wins concurrent writes to a register.
     pub clock_skew_ms_max: u64,
     /// Maximum size of the deltas parked for one shard, in bytes of memory.
     pub parked_bytes_max: usize,
@@ -90,8 +90,8 @@ pub struct Config {
     /// Time after its expiry from which a majority of the holders is enough to delete a key, in
     /// milliseconds. Until then all holders must answer.
     pub expiry_grace_ms: u64,
-    /// Age up to which idempotency keys are accepted, in milliseconds. Requests can be repeated for
-    /// as long.
+    /// Maximum age of an `Idempotency-Key`, in milliseconds. A request can be repeated for as long,
+    /// and is then 409 `idempotency_expired`.
     pub key_window_ms: u64,
     /// Maximum number of rows in one portion of background work.
     pub portion_rows: usize,

@@ -34,13 +34,13 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-/// Maximum number of steps of a page besides its entries: seeks after the first one in each shard,
-/// and rows without a key. Beyond it, the page ends early.
+/// Maximum number of seeks and skipped rows for a page of a listing. The first seek in each shard
+/// does not count. Beyond it, the page ends early, with `next`.
 const STEPS_MAX: usize = 32_768;
 /// Number of steps for reading a set that is too large for one response.
 const STEPS_OF_A_LARGE_SET: usize = 1_000;
-/// Maximum number of bytes of registers that are read for a page, listed or not. Beyond it, the
-/// page ends early.
+/// Maximum size of the values that are read for a page of a listing, in bytes. Values count whether
+/// they are listed or not. Beyond it, the page ends early, with `next`.
 const BYTES_MAX: usize = 64 << 20;
 /// Number of bytes after which a chunk of a shard's keys ends. The rows include the values of
 /// registers.

@@ -21,6 +21,14 @@
 //! - Fetched rows are staged on disk. When all of them are there, they are installed together with
 //!   the source's version vector ([`crate::replica`], `install.rs`).
 //! - An empty receiver asks for all leaves at once.
+//!
+//! The receiver keeps its own dots that the source has too or had not applied, and adds the
+//! source's dots that it had not applied itself. Of a slot, the later marks win. Its log lacks what
+//! the repair brought, so the low mark rises. A row of another shard, an unreadable row, or one
+//! with dots that the source had not applied ends the repair.
+//!
+//! A source answers `Busy` at its limit of repairs, `NotReady` while its replica is out of service,
+//! computes its tree or purges a large removal, and `Gone` when it has dropped the snapshot.
 
 mod source;
 mod receiver;

@@ -24,11 +24,12 @@ use crate::value::group_record::GroupName;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Maximum number of members, or of rows of fields, in one response. A larger collection is read in
-/// pages.
+/// Maximum number of set members, or of fields and members of a map, in one answer. A counter in a
+/// map takes two or more. A larger collection is 400 `page_required`, and a listing leaves its
+/// value out.
 pub const MEMBERS_READ_MAX: usize = 10_000;
 
-/// Maximum number of bytes of a map's registers in one response.
+/// Maximum size of the values of a map in one answer, in bytes. More is 400 `page_required`.
 const MAP_BYTES_READ_MAX: usize = 64 << 20;
 const MAP_ROOM: map::ReadLimit = map::ReadLimit { rows: MEMBERS_READ_MAX, bytes: MAP_BYTES_READ_MAX };
 

@@ -36,8 +36,8 @@ use alloc::vec::Vec;
 pub use crate::types::{Write, Written};
 pub use repetition::repeated;
 
-/// Maximum number of operations, including the members in them, of one write. A larger write is
-/// refused.
+/// Maximum number of operations in one write or batch, including the members in them. More is 413
+/// `too_many_operations`.
 pub const OPERATIONS_MAX: usize = 1_000;
 
 /// A request to write a key.

@@ -9,6 +9,11 @@
 //!   until it is purged.
 //! - A generation that begins in a large key is *indexed*: each of its rows has an entry, so that a
 //!   read finds them without stepping over the older rows.
+//!
+//! - A scan for a kind of row that the key lacks is not made. So `HSET`, `HDEL` and `SADD` read
+//!   their own rows by name, and scan only the slots that belong to the key or the field.
+//! - Each replica counts its rows once, in the background, if they come from a format before 10.
+//!   Those formats have no counts. Until it is done, reads scan the rows.
 
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::Generation;

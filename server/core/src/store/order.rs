@@ -4,6 +4,10 @@
 //! The score that a member shows depends on the [floor](crate::causal::lives) of its key, which
 //! follows the clock. So each tree is valid for a range of floors, and a reader merges the trees of
 //! its floor. Most sorted sets have one. A set that two nodes have created at once has two.
+//!
+//! A member is placed anew from its rows whenever they change. A local row remembers its place, so
+//! the old score need not be computed again. Under a range tombstone the trees are not used,
+//! because hiding a row can change a score.
 
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::expiry::Generation;

@@ -29,13 +29,15 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow, Range};
 
-/// Maximum number of range tombstones of a replica. Beyond it, local writes that may need another
-/// one are refused until some are purged. Deltas from peers are still applied.
+/// Maximum number of large removals of a part of a key (range tombstones) that a shard is purging.
+/// Further removals and writes to documents in that shard are 503 `overloaded` until one is purged.
+/// Removals from peers are still applied.
 pub const RANGE_TOMBSTONES_MAX: usize = 64;
 /// Maximum number of live rows that a range tombstone records. Beyond it, they are dropped and
 /// readers walk over the hidden rows.
 const LIVE_ROWS_MAX: usize = 1_000;
-/// Maximum number of hidden rows that a read walks over.
+/// Maximum number of rows that a read skips because a large removal hides them. Beyond it the read
+/// is 503 `overloaded` until they are purged.
 pub(crate) const HIDDEN_ROWS_MAX: usize = 20_000;
 
 /// The rows that a range tombstone applies to, relative to a key or field.

@@ -7,6 +7,10 @@
 //!
 //! [`MemStorage`] is the storage of tests and of the simulator. A batch is visible at once and
 //! durable after a sync. A crash keeps any prefix of the batches that were not synced.
+//!
+//! A read error is never a missing row. A batch is applied completely or not at all, and a failed
+//! sync must stop the process. A storage that kept a later batch without an earlier one would break
+//! the version vectors. `tests/kit/storage_suite.rs` tests every storage for these rules.
 
 mod batch;
 mod memory;

@@ -12,6 +12,17 @@
 //! - A row is *settled* before it is changed: what the wipes hide is deleted from it.
 //! - The wipe of a trim *spares* some elements. Their rows do not change, so concurrent
 //!   removals still reach them.
+//!
+//! - The purge of an expired key drops its slots with the same effect, as it does for a small key.
+//!
+//! - Wipes do not count for the limits of 64 range tombstones and 20,000 hidden rows. A new one
+//!   replaces an older one of the same range that hides no more.
+//!
+//! A rebuild replays the node's own log on top of a peer's rows, which come without their deltas.
+//! That log may contain a wipe that no peer has. So the node keeps its old slots until the end of
+//! the rebuild, and finds the survivors by reading the whole range. If the damaged row is a slot
+//! that the wipe needs, or the log comes from a damaged database, the wipe waits until a peer
+//! brings it.
 
 use crate::base::expiry::Generation;
 use crate::base::id::{Dot, ShardId};

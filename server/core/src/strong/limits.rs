@@ -10,16 +10,19 @@ pub struct StrongLimits {
     /// Maximum size of the keys and leases, in bytes. Beyond it, writes that add bytes are refused,
     /// except for those that may use the reserve.
     pub store_bytes_max: u64,
-    /// Maximum number of keys and items on a lease. Further ones are refused.
+    /// Maximum number of keys and taken items on a lease. More is 413 `too_many_operations`.
     pub lease_keys_max: u64,
     /// Minimum time between the checkpoints of a lease that is not renewed, in milliseconds.
     pub checkpoint_ms: u64,
-    /// Maximum number of requests that wait for a key or an item. Further ones are refused.
+    /// Maximum number of requests that wait for a key or an item. Further ones are 503
+    /// `overloaded`.
     pub waiting_max: usize,
-    /// Maximum size of the history, in bytes. Beyond it the oldest rounds are deleted.
+    /// Maximum size of the history of changes, in bytes. Beyond it the oldest are deleted, and a
+    /// watch with an older cursor is 410 `cursor_too_old`.
     pub history_bytes_max: u64,
-    /// Maximum size of the stored answers, in bytes. Beyond it the oldest are deleted, and keys up
-    /// to their time are refused.
+    /// Maximum size of the stored answers to requests with an `Idempotency-Key`, in bytes. The
+    /// oldest are deleted, and keys as old are 409 `idempotency_expired`. Taken items do not count,
+    /// so the retry of a take is refused once its item is deleted.
     pub answers_bytes_max: u64,
     /// Size of changes and answers at which a round takes no further request, in bytes.
     pub round_bytes_max: usize,

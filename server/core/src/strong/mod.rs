@@ -11,6 +11,23 @@
 //! - `deadlines`, `waiters`, `executor`: the leader's rounds; `duplicates`, `leading`: its calls;
 //! - `forwarder`: the calls of this node's clients; `relay`: those of peers without a leader;
 //! - `source`, `following`: copies that are behind.
+//!
+//! The rules beside those of the coordinator:
+//!
+//! - A round without changes needs no sync. Proposals are numbered, and only an answer with the
+//!   present number counts.
+//! - A voter accepts a proposal, also a map, only if its copy has every earlier revision. It keeps
+//!   the round, and a new leader proposes it again. Only a nearly current node is made a voter.
+//! - Lease deadlines are in the leader's memory. A lease that is not renewed gets checkpoints of
+//!   its remaining time, from which a new leader counts. A renewal or a recovery deletes them.
+//! - A voter with a nearly full disk steps aside only while a majority has room. Otherwise no
+//!   leader would be left for the deletes that free space.
+//! - A voter whose copy has a damaged row keeps its id, but accepts nothing and does not lead until
+//!   it has fetched another copy. If no copy is as new, a recovery keeps the other rows.
+//! - Heartbeats overtake rounds. So the leader repeats its proposal without the round, behind the
+//!   round, and sends the round again only if the answer shows a loss.
+//! - A waiter whose request times out keeps its place with its lease. Ordering waiters by lease id
+//!   would let two old leases take turns for ever.
 
 mod request;
 mod limits;

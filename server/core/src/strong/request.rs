@@ -6,9 +6,11 @@ use crate::query::listing::{Position, Query};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
-/// Maximum size of a value on a lease that a full store still takes, in bytes.
+/// Maximum size of a value on a lease that a full store still takes, in bytes. At
+/// `strong-bytes-max`, other writes are 507 `strong_full`, while deletes and takes go on. Leases
+/// and their small keys may use a further eighth.
 const RESERVE_VALUE_BYTES_MAX: usize = 1_024;
-/// The times for which a lease can be granted, in milliseconds.
+/// The time to live of a lease, in milliseconds. Any other is 400 `body_invalid`.
 pub const LEASE_TTL_MS: RangeInclusive<u64> = 1_000..=3_600_000;
 
 /// The highest revision from which a restore goes on. It leaves half of the numbers below 2⁵³.

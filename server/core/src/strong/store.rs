@@ -23,11 +23,11 @@ use core::ops::ControlFlow;
 /// lease in memory.
 pub const KEY_BYTES: u64 = 64;
 const LEASE_BYTES: u64 = 256;
-/// Maximum size of the changes that end a lease, in bytes, because they are one revision. Further
-/// keys and items are refused.
+/// Maximum size of the changes that end a lease, including its taken items, in bytes. They are one
+/// revision. Further keys and items are 413 `too_many_operations`.
 const LEASE_CHANGES_BYTES_MAX: u64 = 16 << 20;
-/// Maximum size of the values in the answer to a transaction with several operations, in bytes. A
-/// transaction that reads more is refused.
+/// Maximum size of the values that a transaction with several operations reads, in bytes. More is
+/// 413 `request_too_large`.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of queues whose heads are remembered. At the limit all are forgotten.
 const HEADS_MAX: usize = 1_024;

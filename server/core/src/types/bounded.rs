@@ -2,6 +2,20 @@
 //!
 //! Only a node subtracts from its own rights, and never below zero. So no order of deltas takes the
 //! sum below zero. The *heir* also owns the rights of the nodes that are no holders any more.
+//!
+//! - An increment is divided equally among the nodes that answer. A silent node still gets a part
+//!   in the first 1.5 s of its silence.
+//! - A node that runs low asks the richest one for more, before a sale has to wait. If atomic
+//!   batches at several nodes want the last units of the same counters, the oldest one gets them
+//!   all.
+//! - A node keeps its rights through a restart. It sells again once a majority of the voters has
+//!   confirmed that it is still a member.
+//! - The heir inherits once it has heard from all data nodes. It asks them again when one has a new
+//!   disk, and waits while a node of another cluster is connected.
+//! - A node that is new, or has a new disk, sells only after it has heard from all data nodes once.
+//!   A node whose disk is nearly full sells nothing, but gives its rights away. The part of an
+//!   increment that goes to either of them waits too.
+//! - A DELETE first fetches all rights, so no decrement is concurrent with it. `FLUSHDB` does not.
 
 mod shortfall;
 

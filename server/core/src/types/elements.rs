@@ -1,6 +1,14 @@
 //! The items of a list and the entries of a stream. Each is a register, named by its id.
 //!
 //! So a removal takes only what it has seen, and of concurrent values the later one wins.
+//!
+//! - The id of an item is a sequence of steps, each a number and a tag from its delta. A push takes
+//!   one step: the clock, or the last number plus 1 if that is more. An insert takes the middle at
+//!   the first depth that has a free number. The tag keeps an id from being used twice.
+//! - The id of an entry names its origin in the low 32 bits of its sequence, so concurrent appends
+//!   both stay. An element without a name keeps the last id once entries are removed.
+//! - A HyperLogLog has 128 parts. Concurrent values of a part merge by their maximum, and a write
+//!   replaces only the parts that it changes.
 
 use super::ordered::{Ordered, SORTED_MAX};
 use super::{Stamp, View, register, removes_dot};
@@ -17,8 +25,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow, Deref, Range};
 
-/// Maximum number of elements that the trims of one write remove one by one. The result says if
-/// more are left.
+/// Maximum number of elements that the trims of one write remove one by one. The answer has
+/// `"more":true` if more are left. A trim that keeps at most this many usually removes any number.
 pub const TRIMMED_MAX: u64 = 1_000;
 
 /// The result of a write that only removes elements.

@@ -6,6 +6,49 @@
 //! - Any other write uses the newest live generation. If it adds something, it puts the sibling of
 //!   that generation again. Otherwise only its content would survive a concurrent deletion, and
 //!   stay for ever.
+//!
+//! Concurrent writes have these surprising results:
+//! - The latest time wins. An increment keeps the time that its node knows, so it can undo an
+//!   `expire` that shortens the life of the key.
+//! - An `expire` that loses to a DELETE can still prolong the key when it is created again, and a
+//!   `persist` can remove its time. Both effects end if another node, which has received the
+//!   `expire` or `persist`, creates the key concurrently.
+//! - If two nodes create a key, each part has its own time, and the older part can expire first.
+//!   The next write that sets a time gives both the same one.
+//! - A write at a node that has not received the key's time still expires with the key. If it is
+//!   also concurrent with a DELETE, it may never expire, or expire with another generation.
+//! - Content without a time that survives a DELETE gets a time from the next write, as a new key
+//!   does. This includes increments that the context of the DELETE does not cover.
+//! - A removal also applies to expired content. At a node that has missed an extension, a removed
+//!   member stays removed, and a disabled flag is deleted. A context from that node covers the
+//!   expired content, although the read did not show it.
+//!
+//! While a holder is away:
+//! - Expired keys keep their rows, and their watch events wait. After the expiry grace a majority
+//!   of the holders deletes them, and an extension that it has not heard of is lost.
+//! - A key keeps its 8 oldest expired generations. Further ones are deleted at once, and a late
+//!   extension does not bring them back.
+//! - The rows of deleted or reset counters stay until all data nodes answer, and for the grace
+//!   after the removal of one. A removed node or an old backup that returns still later loses its
+//!   unsent increments of those counters. So does a write that reaches a peer only after its sole
+//!   disk was lost and those rows were purged. The rest of that write is applied.
+//!
+//! Until a majority of the data nodes agree on the time, a node reads and writes by its own clock.
+//! It purges by the earliest clock of the connected data nodes, if these are a majority. A wrong
+//! clock then hides keys at the wrong time, and writes wrong times. Content that has survived a
+//! DELETE can even show again after its expiry, if the key is written while the clock is behind the
+//! time at which that content was created. The only data node of a cluster is its own majority. If
+//! it has met other nodes without joining them, it may have their keys, so it purges nothing until
+//! its clock has run evenly for the grace.
+//! - A write to a flag, maximum or minimum replaces the values of all visible generations, and gets
+//!   the latest of their expiry times. These types have no rows that a sibling has to hide.
+//! - A write without a TTL removes no expiry time from siblings that have no TTL either. So in a
+//!   key that never had a TTL, concurrent writes do not change each other's siblings.
+//! - A DELETE with a context or a type may leave a value whose expiry time another write has
+//!   removed. It then writes the key's expiry time again.
+//! - A DELETE of a counter that expires also resets the slots that its context covers without
+//!   naming them. They were hidden from the client, and would otherwise count in the next
+//!   generation.
 
 use super::{extremum, flag, multi, register, removed_heads};
 use crate::base::expiry::{ClusterTime, Generation};

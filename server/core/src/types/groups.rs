@@ -3,6 +3,9 @@
 //! Only the home of a queue database decides about them. If a write of an earlier home merges late,
 //! the later value of each record wins. A pending entry and its place in the index are written and
 //! removed by the same deltas, so the index has a place for each of its concurrent values.
+//!
+//! - Consumer groups are elements of their stream, in a second order: cursors, consumers, pending
+//!   entries, and an index of these by consumer. Counts and the lag are ranks, so none is stored.
 
 use super::elements::{Elements, ElementsEdit};
 use super::{Stamp, View};

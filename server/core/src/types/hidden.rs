@@ -23,8 +23,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Number of expired generations that a key keeps until a purge. A write that begins a generation
-/// deletes the newer ones, so a busy key stays small while a holder is away.
+/// Number of expired lifetimes (generations) that a key keeps until a purge. A write that creates
+/// the key again keeps the oldest and deletes the others, so a busy key stays small while a replica
+/// is away.
 pub const GENERATIONS_KEPT: usize = 8;
 
 /// The effects that delete generations of a key.

@@ -9,10 +9,11 @@ use crate::value::score::{Place, Score};
 use alloc::vec::Vec;
 use core::ops::Range;
 
-/// Maximum number of bytes of the elements of a page, unless it has only one.
+/// Maximum size of a page of a list, stream or sorted set, in bytes. A page has at least one
+/// element, however large.
 pub(crate) const PAGE_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of elements that are sorted for one read, while the stored order cannot be used.
-/// Beyond it, the read is refused until the background work has ended.
+/// Maximum number of elements that are read in order while a large `clear` with a context is
+/// purged. A larger list or sorted set is 503 `overloaded` until the purge ends.
 pub(super) const SORTED_MAX: usize = 100_000;
 
 /// The order of a page.

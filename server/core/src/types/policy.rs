@@ -5,6 +5,8 @@
 //! `defaults` maps operations to the type that a key gets with its first write. Its field `ttl` is
 //! the time to live of keys, in milliseconds. The flag `declared` makes a policy without defaults
 //! exist.
+//!
+//! So concurrent declarations merge by operation, and for one operation the later one wins.
 
 use crate::base::expiry::Ttl;
 use crate::base::name::{Bucket, ContentType, Key};

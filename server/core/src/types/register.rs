@@ -11,11 +11,13 @@ use crate::causal::cell::{Blob, Cell, Head, Register, Sibling, Type};
 use crate::causal::context::Context;
 use crate::causal::delta::Effect;
 
-/// Maximum number of siblings after a PUT. Concurrent writes of several nodes may exceed it.
+/// Maximum number of concurrent values of a key after a PUT. More is 422 `context_too_old`: read
+/// the key again, and send the new context. Concurrent writes of several nodes may exceed the
+/// limit.
 pub const SIBLINGS_MAX: usize = 64;
 
-/// Maximum number of bytes of all siblings after a PUT. Concurrent writes of several nodes may
-/// exceed it.
+/// Maximum size of all concurrent values of a key after a PUT, in bytes. More is 422
+/// `context_too_old`. Concurrent writes of several nodes may exceed the limit.
 pub const SIBLINGS_BYTES_MAX: usize = 16 << 20;
 
 /// True if a value fits beside the siblings that a PUT leaves.

@@ -48,9 +48,8 @@ pub struct SetChange {
     pub more: bool,
 }
 
-/// Maximum number of members that a clear reads, to count them or to find one that its context
-/// covers. It bounds the cost of clearing a large set. If the limit is reached, the clear is made
-/// without knowing whether it removes something.
+/// Maximum number of members that a `clear` reads, to count them or to find one that its context
+/// covers. A larger set is cleared all the same, and the answer has `"more":true`.
 pub const COUNTED_MAX: u64 = 10_000;
 
 /// Returns at most `members_max` members in byte order that begin with `prefix` and come after

@@ -5,6 +5,10 @@
 //! - An entry of another node may arrive after entries with higher ids.
 //! - The [state](StreamState) is an element without a name. A write stores it when it removes
 //!   entries, so an empty stream exists, and no id is used again.
+//! - So a stream that one node deletes while another removes entries from it stays, without
+//!   entries.
+//! - `XADD key 5-*` counts from `5-0`, unless the cluster has several regions. Then the nodes
+//!   choose different sequences.
 
 use super::elements::{Elements, ElementsEdit, Removal, replacement};
 use super::ordered::{RankQuery, RankWindow};

@@ -11,7 +11,7 @@ use crate::value::stream_entry::EntryId;
 use alloc::format;
 use alloc::vec::Vec;
 
-/// Maximum bytes of the name of a group or consumer. A longer one is refused.
+/// Maximum length of the name of a consumer group or a consumer, in bytes. A longer one is refused.
 pub const GROUP_NAME_BYTES_MAX: usize = 1_024;
 
 const CURSOR: u8 = 1;

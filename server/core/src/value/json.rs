@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use serde_json::value::RawValue;
 
-/// Maximum number of nested objects and arrays in a document. A deeper one is refused.
+/// Maximum number of nested objects and arrays in a document. A deeper one is 400 `body_invalid`.
 pub const NESTING_MAX: usize = 100;
 
 /// A valid JSON text without spaces between its tokens.

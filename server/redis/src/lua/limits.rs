@@ -12,9 +12,9 @@ use rustix::time::{ClockId, clock_gettime};
 /// Maximum time of a script, or of all scripts of a MULTI, unless the node is configured otherwise.
 /// The node writes nothing else meanwhile.
 pub const TIME_USUAL: Duration = Duration::from_secs(5);
-/// Maximum time for a client that may not write. It must not hold up those that do.
+/// Maximum time of a script whose client may not write. It must not hold up those that do.
 pub(crate) const READER_TIME_MAX: Duration = Duration::from_millis(400);
-/// Maximum memory of the Lua state.
+/// Maximum memory of a script, in bytes. A script that needs more fails.
 pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a reply, a command or a JSON text. They need a limit of their own, because a
 /// small table can refer to one value many times.

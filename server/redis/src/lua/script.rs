@@ -10,9 +10,10 @@ use ring::digest;
 use super::{checkpoints, limits};
 use crate::reply::Reply;
 
-/// Maximum length of a script, because the compiler cannot be interrupted. A longer one is refused.
+/// Maximum length of a script, in bytes. A longer one is refused, because the compiler cannot be
+/// interrupted.
 pub(super) const TEXT_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of scripts in a cache. Beyond it the oldest is dropped.
+/// Maximum number of scripts that a node remembers. Beyond it the oldest is dropped.
 pub(super) const SCRIPTS_MAX: usize = 4096;
 /// Maximum length of all texts in a cache. Beyond it the oldest is dropped.
 const CACHE_BYTES_MAX: usize = 8 << 20;

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Maximum number of databases that are set aside. At the limit the next damaged one is refused:
-/// the machine probably damages everything it writes.
+/// Maximum number of damaged databases that a node sets aside. At the next one it refuses to start,
+/// because the machine probably damages everything it writes.
 pub const DAMAGED_DBS_MAX: usize = 3;
 
 /// A data directory that cannot be used. Nothing in it was changed.

@@ -1,4 +1,8 @@
 //! Reading what is left of a damaged database. A healthy node never uses this module.
+//!
+//! The files are copied into `salvage/`, tables as links. Opening the copy skips damaged records of
+//! the write-ahead log with the rest of their 32 KiB block, and damaged blocks of tables. A damaged
+//! manifest is rebuilt from the tables that can be read to their end.
 
 use super::Inner;
 use super::options::{Db, OpenError, Sizes, families, family_name, io_error, open_error};

@@ -1,4 +1,19 @@
-//! The options with which RocksDB is opened. `docs/storage.md` gives their reasons.
+//! The options with which RocksDB is opened.
+//!
+//! | option | reason |
+//! |---|---|
+//! | recovery that tolerates only a torn end | The default silently drops everything after a flipped bit. |
+//! | `track_and_verify_wals_in_manifest` | It refuses a closed log file that is missing or shortened. |
+//! | `track_and_verify_wals` (experimental) | It refuses a gap between two log files after a power failure. |
+//! | `manual_wal_flush` | The driver can write while the committer syncs. |
+//! | bloom filters, also in memtables | Most reads of absent rows search nothing. |
+//! | hash index within a block | It finds a row without a search. |
+//! | larger blocks outside the heads | Scans need fewer index entries. |
+//! | one block cache, with indexes and filters | One number limits the memory. |
+//! | partitioned indexes and filters | A miss reads one partition, however large the table is. |
+//! | small tables and compactions | A compaction fits into the reserve of the disk. |
+//! | `bytes_per_sync` | Writes reach the disk without bursts. |
+//! | two background jobs | A node is tuned for two cores. |
 
 use crate::file_limit::FILES;
 use meridian_core::store::storage::Space;

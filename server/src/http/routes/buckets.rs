@@ -25,7 +25,7 @@ use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use std::time::Duration;
 
-/// Maximum bytes of a policy. A longer one is refused.
+/// Maximum size of a bucket's policy, in bytes. A longer one is 413 `request_too_large`.
 const POLICY_BYTES_MAX: usize = 64 << 10;
 /// The listing that its cursors are valid for.
 const LISTING: &[u8] = b"policies";

@@ -26,7 +26,7 @@ const SOCKET: &str = "admin.sock";
 /// Maximum length of a socket's path on all systems, in bytes. A longer one is reached through a
 /// symbolic link.
 const PATH_BYTES_MAX: usize = 100;
-/// Maximum number of open connections. Further ones wait to be accepted.
+/// Maximum number of open connections to `admin.sock`. Further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 16;
 /// Pause after a connection could not be accepted.
 const RETRY: Duration = Duration::from_millis(20);

@@ -26,9 +26,10 @@ use tokio::time::{sleep, timeout};
 
 /// Name of the protocol in ALPN.
 pub(super) const PROTOCOL: &[u8] = b"h2";
-/// Maximum number of open requests of a connection. At the limit the client waits.
+/// Maximum number of open requests of an HTTP/2 connection. At the limit the client waits.
 const STREAMS_MAX: u32 = 128;
-/// Maximum number of headers of a request, as hyper has it for HTTP/1.1. More are answered 431.
+/// Maximum number of headers of a request, in HTTP/2 as in HTTP/1.1. More is 431
+/// `headers_too_large`.
 const HEADERS_MAX: usize = 100;
 /// Maximum bytes of a request's body that were received but not read. At the limit the client
 /// waits.

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Maximum bytes that wait for one subscriber. Beyond it the inbox is overrun.
+/// Maximum size of the messages that wait for one subscriber, in bytes. Beyond it the subscriber's
+/// connection is closed.
 const INBOX_BYTES_MAX: usize = 32 << 20;
 
 /// A publication for one subscription.

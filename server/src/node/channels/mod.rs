@@ -1,4 +1,8 @@
 //! The subscriptions to channels, at this node and at its peers.
+//!
+//! - A node remembers the number and the time of its last message on each channel. After a new
+//!   connection or a gap, the receiver asks for the channels with later messages than its last one.
+//!   It closes their subscribers, unless they have subscribed since.
 
 mod inbox;
 mod topics;

@@ -1,4 +1,10 @@
 //! A record of how the names of channels look, which tells the keys that may be named like one.
+//!
+//! Celery does not wait for the confirmation of its `SUBSCRIBE`, and reads a key of the same name
+//! on another connection. The `SUBSCRIBE` may still be in its socket, so the read first lets all
+//! connections take what has arrived. That is too expensive for every read. It is done if the key
+//! has the length and the first 8 bytes of a channel that has had a subscriber at any node since
+//! this node started.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};

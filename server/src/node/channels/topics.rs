@@ -4,8 +4,8 @@ use meridian_redis::glob;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Maximum bytes of the channels that have subscribers at one node, each with
-/// [`CHANNEL_OVERHEAD_BYTES`]. A further subscription is refused.
+/// Maximum size of the channel names that have subscribers at one node, in bytes. Each counts 64
+/// bytes more. A further subscription is refused.
 const CHANNELS_BYTES_MAX: usize = 16 << 20;
 /// Approximate memory of a channel besides its name, in bytes.
 const CHANNEL_OVERHEAD_BYTES: usize = 64;

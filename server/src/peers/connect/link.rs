@@ -18,6 +18,9 @@
 //! | bidirectional | 23 | a request for the samples of the load (`load`); the answer is one frame |
 //!
 //! A stream of an unknown kind is refused, and the connection goes on.
+//!
+//! An invalid message closes the connection. The answer with the version vectors has for each shard
+//! a byte of flags, perhaps the root of its Merkle tree (16 bytes), and its vector (`vectors`).
 
 use crate::node::outbox::{Lane, Queues};
 use crate::peers::members::Member;

@@ -4,6 +4,18 @@
 //! is full, and then loses half of its packets. So its window has a [`Ceiling`] here. Its estimate
 //! of the bandwidth is erratic, so the window also has a floor: twice the [`PathEstimate`].
 //! `docs/decisions/congestion-control.md` gives the reasons.
+//!
+//! - A ceiling. BBR's estimate of the bandwidth never falls, and on a full narrow link it would
+//!   lose over half of its packets. So a round trip that loses more than 5 % of its bytes, and more
+//!   than 12 kB, lowers the ceiling to nine tenths of what arrived, but not below half of what was
+//!   sent. Each other round trip raises the ceiling, by more than the one before.
+//! - A floor. When a load begins, BBR's window can fall to four packets, and replication lags. On a
+//!   long, lossy link the window also stays far below what the link can carry. So the floor is
+//!   twice the bytes that recent round trips have delivered, and at least the initial 240 kB.
+//! - Short queues. A router with a large buffer loses nothing, and polls would wait in it behind
+//!   data. When two round trips in a row take 150 ms longer than usual, and twice as long, the
+//!   window is cut to what arrives with half of that delay (`path.rs`). If that does not
+//!   help, the route has changed, and its round trip becomes the usual one.
 
 use super::path::PathEstimate;
 use super::saturation::MeteredFactory;

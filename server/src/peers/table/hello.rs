@@ -24,7 +24,8 @@ pub(in crate::peers) const HELLO_BYTES_MAX: usize = 16 << 10;
 pub(in crate::peers) struct Hello {
     /// First and last version of the protocol that the sender supports.
     versions: (u16, u16),
-    /// Proof that the sender knows the cluster's secret, in hexadecimal digits.
+    /// Proof that the sender knows the cluster's secret: the HMAC-SHA256 of `meridian hello` and
+    /// the sender's id, in hexadecimal digits.
     proof: String,
     /// Number of shards.
     shards: u16,

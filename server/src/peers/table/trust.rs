@@ -3,6 +3,10 @@
 //! A connection outlives the certificate with which it began. When that one is no longer trusted,
 //! the peer may prove that it has a new one, by signing a value that is unique to the connection.
 //! So a rotation interrupts no request, and a thief of the old key loses the connection.
+//!
+//! The proof is JSON with `chain`, `scheme` and `signature`. The node signs the label
+//! `EXPORTER-meridian-certificate-proof`, and 32 bytes of the TLS exporter for that label and its
+//! id.
 
 use super::hello::CloseReason;
 use crate::identity::Bundle;

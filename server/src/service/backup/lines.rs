@@ -25,7 +25,8 @@ use tokio::sync::mpsc;
 
 /// Number of bytes after which the lines so far are sent.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Maximum time for a client to take a chunk. Then the part ends early, which frees its snapshot.
+/// Maximum time for which the client of a backup may read nothing. Then its part breaks off, which
+/// frees the snapshot.
 pub(crate) const STALL_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The writer of a part. Its methods break when the client has gone.

@@ -2,6 +2,10 @@
 //!
 //! A call is [`CallOptions`] and a [`PeerCall`]. Its answer is a [`Served`] with the reply. For a
 //! watch or a backup the reply is empty, and each further frame is a [`FeedEvent`].
+//!
+//! The sender has checked the client's rights, and cancels a call by stopping the stream. From data
+//! format 11 on, a write may begin with the tag 0 and a pin, and an answer ends with the pin of the
+//! node that gave it.
 
 use super::wire::{Wire, WireInput, wire, wire_enums, wire_structs};
 use crate::node::published::SessionToken;

@@ -26,17 +26,18 @@ use tokio::time::{sleep, timeout};
 /// Bytes of a frame beyond which another thread decodes it.
 const LONG_FRAME_BYTES: usize = 1 << 20;
 
-/// Maximum time until an answer begins, beside [`ROUND_TRIPS_MAX`] and the time that the call waits
-/// for its level. Then the data node counts as failed, and a call that can be repeated is sent to
-/// another one.
+/// Time for a data node to begin its answer to a forwarded request. Ten round trips, 2 s for each
+/// MB and the wait for a level come on top. Then the data node counts as failed, and a request that
+/// can be repeated is sent to another one.
 pub(in crate::service) const PATIENCE: Duration = Duration::from_millis(500);
 /// Number of round trips that are added to [`PATIENCE`]: a long call needs several.
 const ROUND_TRIPS_MAX: u32 = 10;
 /// Time that each byte of a call adds, enough for 4 Mbit/s. Otherwise a long call on a narrow link
 /// would be begun at one node after the other.
 const MICROS_PER_BYTE: u64 = 2;
-/// Maximum time until an answer begins if the call cannot be sent to another data node. Data nodes
-/// answer within 30 s, and wait for a level for at most 60 s.
+/// Maximum time for a data node to answer a forwarded request that cannot be sent to another one.
+/// Then the answer is 504 `outcome_unknown`. Data nodes answer within 30 s, and wait for a level
+/// for at most 60 s.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(95);
 /// Time between two checks that the node of a watch still gets the changes of the others.
 const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Maximum time for which a job waits for memory. Then it is refused.
+/// Maximum time of one wait of a command for memory. A command may wait twice. Then the reply is
+/// `TRYAGAIN`.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Sets the limit of the next step of a run.

@@ -37,7 +37,8 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_millis(400);
 /// The same if the copy has the revision, and only the leader's next heartbeat is lacking. That
 /// takes up to 300 ms, and a tick at each end.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
-/// Maximum time for the first listing, which holds a snapshot. Then the watch ends.
+/// Maximum time for a watcher to read the keys of `since=start`, which holds a snapshot. Then the
+/// watch ends with `overloaded`.
 const LISTING_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// A client that watches a strong bucket.

@@ -2,6 +2,9 @@
 //! and by writing back what they have read. Some repeat their writes, and some carts expire.
 //!
 //! The promise: edits of different places all stay, also inside arrays, and nothing counts twice.
+//!
+//! A cart that expires, or was edited before the version switch, may lack edits, but must show
+//! nothing wrong. The short run fails if that excuses a quarter of the carts.
 
 mod ledger;
 mod intents;

@@ -6,7 +6,10 @@
 //! - `deleted`: a removed item never shows, and `expire` does not make a deleted key exist.
 //! - `time`: a write sets the time that it names, or leaves the time as it is.
 //!
-//! The exceptions are those of `docs/types.md`.
+//! The exceptions are those at the head of `server/core/src/types/expiry.rs`.
+//!
+//! `kept` is not judged after a write that came too [late](super::late) for a purge. While a node
+//! has no agreed time, a key may go once a majority of the clocks has passed its expiry.
 
 use super::items::{Bits, Intent, bits, numbers};
 use super::ledger::{KeyLedger, LedgerEntry, Moment, NEVER, Showing, listed};

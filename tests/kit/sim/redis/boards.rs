@@ -10,7 +10,7 @@ const PLAYERS: u32 = 60;
 
 impl Simulation {
     /// Runs a command that changes a leaderboard. An increment must answer the score that it
-    /// leaves, and a deleted board must begin empty. The exception is that of `docs/types.md`:
+    /// leaves, and a deleted board must begin empty. The exception is in core's `types::expiry`:
     /// expired members may return if the clock is behind the time at which they were written.
     pub(super) fn write_board(&mut self, at: usize) -> Result<(), String> {
         let rng = &mut self.rng.redis;

@@ -1,5 +1,8 @@
 //! Editors of JSON documents, in runs with the option `shop`. A node shows each edit that it has,
 //! unless it also has a removal or a replacement whose author had seen the edit.
+//!
+//! An increment that no disk had for a time may be missing, if an earlier one of its node was
+//! removed.
 
 use super::stock::DATABASE;
 use super::{Machine, Simulation};

@@ -14,6 +14,9 @@
 //!
 //! Before the version switch, a write without an answer may merge late, and a task may be taken
 //! twice.
+//!
+//! Locks are excused only in runs whose clocks jump. Half a script is excused after any unreadable
+//! row of the shard's logs.
 
 use super::super::plan::{FaultKind, SECOND};
 use super::chain::{HomeName, Sight};

@@ -1,5 +1,8 @@
 //! Clients of Redis, in runs with the option `redis`. They run commands at any node, as if each
 //! node were a home. `ledger` judges their reads, and `publications` their messages.
+//!
+//! A `MULTI` or script that reaches a limit must leave nothing. If a node lost its disk or its log
+//! when it had sent only a part of a command, the nodes must only agree on that key.
 
 mod boards;
 mod chain;

@@ -7,6 +7,9 @@
 //! - `revisions`: the replay of all answers; `holders`: leases and locks in true time;
 //! - `stores`: the operator who enables and recovers, and the end of a run;
 //! - `leaders`: the operator who names leaders, and the maintenance at the end.
+//!
+//! Not judged are the order in which waiting requests succeed, and the answers after the recovery
+//! of a damaged copy, which loses rows.
 
 mod plan;
 mod model;

@@ -1,4 +1,20 @@
 //! The encoding of deltas. In a message, a delta is written as the difference to the one before it.
+//!
+//! The first byte has flags. Each effect begins with a tag:
+//!
+//! | tag | effect |
+//! |---|---|
+//! | 1, 2 | `Head`: removes siblings of a head; also adds one |
+//! | 3, 4, 9 | `Clear`: removes the members that the author had seen; that a vector covers; that a vector or single dots cover |
+//! | 5, 6 | `Member`: removes dots of a member; also adds the delta's |
+//! | 7 | `Reset`: resets slots, each up to a given total |
+//! | 8, 17 | `Increment` of the author's slot; in units of 10⁻¹⁷ |
+//! | 10, 11 | `Remove`: removes what the author had seen of a field; what a vector and single dots cover |
+//! | 12 | `Purge`: removes the members and fields of a range of generations |
+//! | 13 | `TakeTime`: removes the expiry time from siblings |
+//! | 14 | `Drop`: deletes slots for good |
+//! | 15 | `Disable`: turns enables of a flag into disables, which keep their dots |
+//! | 16 | `Wipe`: removes the members and fields below a generation, except those that it spares |
 
 use super::{Change, Delta, Effect, SlotEnd, Spared, order_of};
 use crate::base::codec::{self, DOT_BYTES_MIN, DecodeError, Encode, Reader};

@@ -34,7 +34,7 @@ pub struct Placement {
 /// The placements that buckets can name.
 pub type NamedPlacements = BTreeMap<PlacementName, Placement>;
 
-/// Maximum number of them. A further one is refused.
+/// Maximum number of placements. A further one is 409 `members_conflict`: delete an empty one.
 pub const PLACEMENTS_MAX: usize = 16;
 
 /// Returns the holders of a shard; `None` if every data node holds it. Nobody holds the shards of

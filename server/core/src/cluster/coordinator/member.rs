@@ -4,7 +4,7 @@ use crate::base::id::{OriginId, ShardId};
 use crate::base::name::ShardCount;
 use alloc::string::String;
 
-/// Maximum number of members. Further nodes are refused.
+/// Maximum number of nodes in a cluster, including gateways. Further nodes are refused.
 pub const MEMBERS_MAX: usize = 128;
 
 /// The role of a node in its cluster. It decides which shards the node holds.

@@ -5,6 +5,14 @@
 //! - A node whose region changes stops being a holder in the same map.
 //! - Two clusters that give one name different regions do not become one. Neither do they if
 //!   only one has deleted the placement.
+//!
+//! - `old_copies` names nodes that are known to have rows, and `unanswered` those that might. So
+//!   the map needs no list of former holders.
+//! - Any node in the regions serves a backup, also a gateway. The bytes stay inside either way.
+//! - `--accept-loss` deletes a placement only if all its holders leave. It takes no keys from a
+//!   node that stays.
+//! - One command removes several nodes. Its first map takes the shards from all of them, and each
+//!   further one removes one more voter.
 
 use super::error::ClusterError;
 use super::holders::{Copies, Holders, PLACEMENTS_MAX, Placement};

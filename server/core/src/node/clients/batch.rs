@@ -18,8 +18,8 @@ use crate::types::{Failure, Refusal};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// Maximum number of bytes that the writes of a batch change, and that its reads return. A larger
-/// batch is refused. Its delta must fit into a message.
+/// Maximum size of the changes of an atomic batch with the values that it reads, in bytes. More is
+/// 413 `request_too_large`, because the changes must fit into one message between nodes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// Requests for different keys of one shard.

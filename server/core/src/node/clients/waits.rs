@@ -31,7 +31,8 @@ use core::ops::RangeInclusive;
 /// Maximum time for the answers to the question of a former holder, in milliseconds. It may have
 /// got something new meanwhile.
 const ANSWER_MS: u64 = 5_000;
-/// Maximum number of requests that wait. Further ones end at once, without success.
+/// Maximum number of requests that wait for a level or a session. Further ones end at once: a read
+/// is 503, and a write 202.
 const WAITS_MAX: usize = 4_096;
 
 /// A participant that waits for the holders of a shard.

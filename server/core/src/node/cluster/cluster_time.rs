@@ -17,7 +17,8 @@ use crate::node::{Node, Now, Role};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Maximum difference between clocks that agree, in milliseconds.
+/// Maximum difference between clocks that agree, in milliseconds. Only clocks that agree decide
+/// when keys expire.
 pub(crate) const AGREEMENT_MS: i64 = 2_000;
 
 /// The clocks of the members, and the time on which they agree.

@@ -9,6 +9,10 @@
 //! - Data of formats 8 and 9 has the previous format as soon as it is opened. The idempotency keys
 //!   of format 8 keep their names until the leader reaches every member, and chooses a time for all
 //!   of them.
+//!
+//! The time for the keys of format 8 is an hour later, because keys may be that far ahead, and a
+//! minute more for clocks and messages. Of two such rules, that of the older cluster wins, and then
+//! the earlier one. A cluster that has yet to choose also wins over a younger one.
 
 use crate::base::id::{NodeId, OriginId};
 use crate::base::name::ShardCount;

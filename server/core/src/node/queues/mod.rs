@@ -14,6 +14,29 @@
 //!
 //! Until the switch to format 11 there are no rounds. The home applies a write at once, and its
 //! reply waits until a majority has all that the home had.
+//!
+//! - A term begins with the number of recoveries and the epoch of the holders or of the majority
+//!   rule. So a region that was forced out loses when it returns.
+//! - Rounds have an origin of their own, because other keys use the run's dots meanwhile. It is
+//!   replaced when a round was not applied, so no dot has two contents.
+//! - A new replica copies the votes of as many holders as make it complete. An empty disk first
+//!   waits until its forgotten answers no longer count, unless all holders answer. So does a move.
+//! - Reads run between rounds, at the time of the next one. Otherwise a read could see a key expire
+//!   that an open `PERSIST` keeps. Reads at a level, backups and purges wait until the holders that
+//!   they ask have no open round. A round that stays open calls for a home.
+//! - A round carries the names and replies of its jobs, so the client's node can fetch a lost reply
+//!   from any holder. Without one it sends the job once more, unless the job may publish.
+//! - Holders promise only under the majority rule that they know. So a home under the joint rule
+//!   shows that no earlier home is left, and its first round that both majorities have all writes.
+//!   The coordinator ends a change of the rule when each shard has had such a home.
+//! - A promise reports the free space of its disk. Without a majority that has room, the home
+//!   refuses producers, and asks the holders to take its deltas all the same. Otherwise one
+//!   postponed delta would hold up every reply.
+//! - A lane belongs to the shard, because a job is applied only after the earlier writes to other
+//!   keys there. The home itself sends or fetches what a majority lacks. Only it can tell that from
+//!   deltas that are on their way: its polls follow them in the lane.
+//! - Homes exist on demand. A cluster that uses no queue database only copies votes when its
+//!   holders change.
 
 pub(super) mod tenure;
 mod promiser;

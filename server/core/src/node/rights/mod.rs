@@ -2,6 +2,17 @@
 //!
 //! A holder [asks](demands) when it runs low, and when an [order] lacks rights. A gift is one
 //! delta that subtracts and adds. So a lost, late or repeated request changes no sum.
+//!
+//! - A holder asks ahead when it has less than half as much as the richest. Otherwise it would run
+//!   dry several times, and each time its sales would wait.
+//! - The older of two orders is served first. While it waits, it claims all its counters with one
+//!   age, so the oldest order gets every counter and loses none. An order that needs an absent node
+//!   claims nothing else, or it would stop the sale of its other items.
+//! - A request names the gifts that have arrived, so a repeated one fetches nothing twice.
+//! - A holder that owes the answers to two polls gets no share of new stock.
+//! - A new replica spends only after it has fetched what all data nodes have, because one of them
+//!   may have sales of its own node. The result is on disk. The first holder inherits the rights of
+//!   former holders after the same kind of round.
 
 pub(super) mod settling;
 pub(super) mod order;

@@ -17,6 +17,12 @@
 //!
 //! The connected holder with the lowest id purges. Each next one waits for `expire_wait_ms` longer,
 //! and finds nothing to do if the first one works.
+//!
+//! Without an agreed time, a purge follows the earliest clock of a majority of the data nodes, not
+//! of the holders alone. With spread data the holders may be a minority whose clocks are all ahead.
+//!
+//! A former holder that has not reported its copy as deleted may have an extension, so a purge
+//! waits for it. It also waits while a next holder fills its copy, which may be such an old one.
 
 use super::purge_round::{PurgePhase, PurgeRound};
 use crate::base::expiry::ClusterTime;

@@ -32,10 +32,10 @@ use alloc::vec::Vec;
 use core::ops::ControlFlow;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Maximum number of siblings, of slots, of members and of field entries. Further ones are left
-/// out.
+/// Maximum number of values, of counter slots, of members and of fields that `/v1/inspect` shows.
+/// Further ones are left out, and the answer says so.
 pub const SHOWN_MAX: usize = 100;
-/// Maximum number of bytes of one value. A longer one is truncated.
+/// Maximum size of one value that `/v1/inspect` shows, in bytes. A longer one is truncated.
 pub const VALUE_SHOWN_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of bytes of all values together, including those of fields. If there are many
 /// siblings, each gets an equal part.

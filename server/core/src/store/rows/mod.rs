@@ -67,6 +67,92 @@
 //!
 //! Rows refer to an origin by a node-local number ([`Origins`]), which is shorter than its eight
 //! bytes. Hashes and messages always use the eight bytes.
+//!
+//! # Shards and kinds
+//!
+//! The shard of a key is the low bits of `xxh3_64` of `bucket 00 key`, or of its hash tag alone. A
+//! cluster that began with format 4 hashes no tags, and of a queue database only the bucket is
+//! hashed. The number of the system shard is the number of shards. A key of `NAME@xy` lies in shard
+//! 32,769 + 32 × (36 × x + y) + that hash mod 32: x counts the letters from 0, and y is a digit in
+//! base 36.
+//!
+//! ```text
+//! kind      rows                    path
+//! 0B 0C 0F  member of a sorted set  the member
+//! 13        item of a list          its id: steps of a number(8) and a tag(16) from its delta
+//! 1B        entry of a stream       its id(16), or empty for the state of the stream
+//! 23        part of a HyperLogLog   its number(1)
+//! 2B        record of a group       see `value/group_record.rs`
+//! 34        slot of rights          id of the node(16)
+//! 3B 3C 3F  place of a document     an empty name, and then for each step: the name of a member;
+//!                                   FF id for a push; FE id index(4) for an item of a run;
+//!                                   FD id index(4) for the id by which a moved item sorts
+//! ```
+//!
+//! Heads have their own space, so that a listing reads nothing else. The Merkle tree does not cover
+//! placeholders. The slot with origin 0 says by how much the other slots count too much.
+//!
+//! # Values
+//!
+//! Integers are LEB128, and signed ones zigzag. A time is in milliseconds since 1970, and takes 6
+//! bytes, as does a generation. Generation 0 is not written. The time 0 means that a later write
+//! has removed the sibling's time.
+//!
+//! ```text
+//! cell        version (high half: 1 or 2) and count (low half; 15: the count follows), then for
+//!             each sibling: number of the origin, sequence, payload
+//! head        type(1; 0 for only a time; +128 if an expiry time follows, +64 if a generation
+//!             does), then of a register: time(8) value; of a multi: value; of a flag: 1 byte;
+//!             of a maximum or minimum: its number
+//! value       content type (1 for six common ones, or 1 + length + text), length, bytes
+//! member      its generation, in a cell of version 2
+//! slot        base and last, each a sequence and a total. With a generation: 80 00 before them
+//!             and the generation after them. In units of 10⁻¹⁷: 80 00 twice, and the generation
+//! score       a register with the number as text; then " highest" or " lowest" if it keeps that,
+//!             or " again" if it changes nothing; then a line end and the rest of a long member
+//! entry       a register like "5:level,4:warn,". The state of the stream has the last id, the
+//!             highest deleted id and the number of removed entries, as text
+//! sketch      a register with place(1) value(1) for each of 128 registers that is not 0
+//! place       a register with JSON: {} for an object, the array of its items for a push, and
+//!             nothing for a removal inside an array
+//! page        is inner(1); for each item score(8) and name, or a prefix of these with the number
+//!             of the child and of its members
+//! receipt     hash of the request(4), and its increments as in a delta
+//! double      amount, and the slot and sequence of each attempt
+//! tombstone   bucket, key, path; fields or members(1); the removed dots as a version vector and
+//!             single dots; the range of generations, unless it has all
+//! wipe        bucket; the key, unless it is of the whole bucket; the removed dots; slots are
+//!             reset or dropped(1); the first generation that stays; for a trim the type(1), and
+//!             the first and last id that stay, or the names of the members that stay
+//! counts      number of rows; the last wipe of the bucket that is accounted for; has entries in
+//!             14 03 (1); for each generation: is indexed(1), a bit for each count that is not
+//!             0, and those counts; the next page number; for each tree: type(1), root, range
+//!             of generations, number of members
+//! delta       as on the wire (`causal/delta/encoding.rs`)
+//! ```
+//!
+//! The checksum is the low four bytes of `xxh3_64` of the value, seeded with a hash of the space
+//! and the key. It does not protect against an attacker who can write to the disk.
+//!
+//! `Meta 09` is due when the oldest generation of its key ends, or earlier: extending a time to
+//! live writes no row. When it is due, the node lists the key for a purge, or moves the row.
+//!
+//! # Sizes
+//!
+//! These are the bytes beyond bucket, key and value, before compression, while sequences, origin
+//! numbers and lengths are below 128. Each further seven bits take one more byte.
+//!
+//! ```text
+//! row                           key  value     write                    its delta
+//! register                        3     24     add a member                43
+//! head of a counter or set        3     14     increment                   45
+//! set member                      5     13     replace a register          55
+//! slot with one-byte totals      21     16     delete a register           44
+//! field that is a register        7     24     each further origin         9 or more
+//! each further field of a path    2
+//! placeholder                     3      5
+//! log row, beside its delta      18      4
+//! ```
 
 #[cfg(feature = "fuzzing")]
 pub mod reencode;

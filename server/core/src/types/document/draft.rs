@@ -18,8 +18,9 @@ use core::ops::ControlFlow;
 
 /// Bytes that a row counts beside its name and its value.
 pub(super) const ROW_BYTES: usize = 64;
-/// Maximum number of bytes through which the paths of one read or write lead. Beyond it, that fails
-/// with [`Refusal::DocumentWork`].
+/// Maximum size of the JSON that one request searches in a document, in bytes. Each step into an
+/// array searches the value around it. A write may also read and store half as much. More is 413
+/// `request_too_large`.
 const SEARCHED_BYTES_MAX: usize = 64 << 20;
 
 /// The amount that may still be read. Beyond it, a read fails with [`Refusal::PageRequired`].

@@ -15,10 +15,12 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
-/// Limits of an array: its pushes and edits since it was last set, and their bytes with those of
-/// the base. Beyond them, an array with edits is stored as one value, and a push is refused.
-/// Concurrent writes may exceed them, and the array must still fit into one value.
+/// Maximum number of pushes and edits of a document's array since it was last set. Beyond it, an
+/// array with edits is stored as one value. Without edits a push is 413: set the array, or use a
+/// list. Concurrent writes may exceed the limit.
 const ARRAY_ROWS_MAX: usize = 10_000;
+/// Maximum size of an array with its pushes and edits, in bytes. The effect is the same, and the
+/// array must still fit into one value.
 const ARRAY_BYTES_MAX: usize = 4 << 20;
 /// The amount that one write may read and store. A larger write is refused.
 const ROOM: DocumentRoom = DocumentRoom { fields: 100_000, bytes: 32 << 20 };

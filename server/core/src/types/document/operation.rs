@@ -7,10 +7,10 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Maximum number of fields that one write sets: as many as one read returns. A larger write is
-/// refused.
+/// Maximum number of fields that one write sets in a document: as many as one read returns. More is
+/// 413 `too_many_operations`.
 pub const FIELDS_MAX: usize = 10_000;
-/// Number of fields that count as one operation of a request.
+/// Number of a document's fields that count as one operation of a batch.
 const FIELDS_PER_OPERATION: usize = 10;
 
 /// One operation on a document.

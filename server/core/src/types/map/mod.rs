@@ -43,12 +43,13 @@ pub struct FieldWrite {
     pub write: Write,
 }
 
-/// Limits of the counter slots that one removal resets, and of the bytes of their paths. A larger
-/// removal is refused and has to be made in parts.
+/// Maximum number of counter slots below a field that is removed. A counter has one for each node
+/// start that incremented it. More is 413 `too_many_operations`: remove the field in parts.
 pub const RESETS_MAX: usize = 10_000;
+/// Maximum size of the paths of those counters, in bytes. More is 413 `too_many_operations`.
 const RESET_PATH_BYTES_MAX: usize = 1 << 20;
-/// Maximum number of bytes of the paths that one write has to look at. A larger write is refused
-/// and has to be split.
+/// Maximum size of the paths of all maps around the fields that one write changes, in bytes. More
+/// is 413 `too_many_operations`: split the write.
 const PATHS_BYTES_MAX: usize = 4 << 20;
 /// Maximum number of rows that are searched for one that the context covers. Beyond it, the removal
 /// is made without knowing whether it removes something.

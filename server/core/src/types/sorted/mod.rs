@@ -7,6 +7,8 @@
 //!   wins.
 //! - Increments add up. A new score and a removal reset those that they have seen.
 //! - An increment that no decimal can hold, or of a long member, sets the score instead.
+//! - Scores are 64-bit floats. Increments are decimals with 17 places, up to ±9 × 10¹⁸, so their
+//!   sum does not depend on the order in which they arrive.
 
 mod member;
 mod ranking;

@@ -13,9 +13,10 @@ use meridian_core::value::item_id::End;
 use meridian_core::value::stream_entry::EntryId;
 use std::collections::BTreeSet;
 
-/// Maximum number of entries that one command delivers of a stream, and the bytes after which it
-/// delivers no more. Other writers wait meanwhile. The client gets the rest with its next command.
+/// Maximum number of entries of a stream that one `XREADGROUP` delivers. Other writers wait
+/// meanwhile. The client gets the rest with its next command.
 pub(super) const DELIVERED_MAX: u64 = 1_000;
+/// Size of the delivered entries after which that command delivers no more, in bytes.
 pub(super) const DELIVERED_BYTES_MAX: usize = 4 << 20;
 const NO_LAST_ID: Error = Error::of(
     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
