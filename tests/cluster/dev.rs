@@ -32,11 +32,11 @@ fn example(name: &str) -> Program {
     cargo.words("run --quiet -p meridian-client --example").arg(name)
 }
 
-/// Returns the output of the quickstart as the docs show it.
-fn printed() -> String {
+/// Returns the output of an example as the docs show it.
+fn printed(name: &str) -> String {
     let page = include_str!("../../docs/rust-client.md");
-    let command = "$ cargo run -p meridian-client --example quickstart\n";
-    let (_, printed) = page.split_once(command).expect("the page shows the quickstart");
+    let command = format!("$ cargo run -p meridian-client --example {name}\n");
+    let (_, printed) = page.split_once(&command).expect("the page shows the example");
     printed.split("```").next().expect("the block ends").to_owned()
 }
 
@@ -51,9 +51,13 @@ fn the_quickstart_prints_what_the_docs_say() {
     for _ in 0..2 {
         assert_eq!(
             example("quickstart").env("MERIDIAN_ENDPOINTS", endpoints.join(",")).run().unwrap(),
-            printed()
+            printed("quickstart")
         );
     }
+    assert_eq!(
+        example("guide").env("MERIDIAN_ENDPOINTS", endpoints.join(",")).run().unwrap(),
+        printed("guide")
+    );
     dev.signal(Signal::TERM).unwrap();
     assert!(dev.wait().expect("the process exits").success());
 }

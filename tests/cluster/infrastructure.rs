@@ -9,7 +9,7 @@ use serde_json::json;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 
-const PAGE: &str = include_str!("../../docs/infrastructure.md");
+const PAGE: &str = include_str!("../../docs/proxies.md");
 const UNIT: &str = include_str!("../../server/dist/meridian.service");
 
 /// Returns a block of code in the docs, for this node.

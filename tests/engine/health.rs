@@ -102,7 +102,7 @@ fn missing_copies_come_with_a_remedy_that_works() {
 #[test]
 fn the_docs_explain_each_kind_of_problem() {
     for kind in Problem::KINDS {
-        assert!(include_str!("../../docs/monitoring.md").contains(&format!("| `{kind}` |")), "{kind}");
+        assert!(include_str!("../../docs/runbook.md").contains(&format!("`{kind}`")), "{kind}");
     }
 }
 

@@ -17,7 +17,8 @@ from cluster import CHECKOUT, MISSING_IMAGE, POLL_S, Cluster, Json, Kubelet, eve
 CHART = "server/dist/helm"
 OLD_MANIFEST = f"git -C {CHECKOUT} show 49ff53d:server/dist/kubernetes.yaml"
 OLD_CHART = f"git -C {CHECKOUT} archive 77aaad12:{CHART} --prefix old/ | tar --extract"
-PAGE = (CHECKOUT / "docs/kubernetes.md").read_text()
+PAGES = ["docs/kubernetes.md", "docs/reference/older-releases.md"]
+PAGE = "".join((CHECKOUT / page).read_text() for page in PAGES)
 DIRECTORY = Path(tempfile.mkdtemp(prefix="chart-"))
 ADMIN = "--token-file /var/lib/meridian/data/admin.token"
 

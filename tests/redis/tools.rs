@@ -69,7 +69,7 @@ fn haproxy_uses_the_nodes_that_run_as_documented() {
     let scratch = Scratch::new("haproxy");
     let mut cluster = start(&scratch, &["", ""]);
     let address = ports::unused().unwrap();
-    let page = include_str!("../../docs/infrastructure.md");
+    let page = include_str!("../../docs/proxies.md");
     let documented = page.split("```haproxy\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let configuration = documented
         .replace("127.0.0.1:6379", &address.to_string())

@@ -1,4 +1,4 @@
-//! The commands of `docs/secure-setup.md`, on addresses of loopback.
+//! The commands of `docs/deploy.md`, on addresses of loopback.
 
 use meridian_harness::redis_server::program;
 use meridian_harness::{Process, Program, Scratch, binary, ports, wait_until};
@@ -11,7 +11,7 @@ struct Reader {
 
 impl Reader {
     fn new(name: &str) -> Reader {
-        let page = include_str!("../../../docs/secure-setup.md").replace("10.0.0.", "127.0.0.1");
+        let page = include_str!("../../../docs/deploy.md").replace("10.0.0.", "127.0.0.1");
         let free = |page: String, shown: &str| page.replace(shown, &format!("<{shown}>"));
         let page = ["7481", "7443", "7680"].into_iter().fold(page, free);
         let free = |page: String, shown: &str| {
@@ -80,6 +80,7 @@ fn the_secure_setup_works_as_printed() {
         let script = format!("until MERIDIAN_DATA_DIR=n2 meridian {command}; do sleep 1; done");
         reader.shell(&script).run().unwrap();
     }
+    reader.shell("meridian token revoke shop --data-dir n1").run().unwrap();
     wait_until(|| used().ended_with(1, "revoked"), || format!("{:?}", used()));
 }
 

@@ -1,4 +1,4 @@
-//! The table and the plot of `docs/consistency.md`, from the results of the published run.
+//! The table and the plot of `docs/benchmarks.md`, from the results of the published run.
 
 use super::grid::{Grid, grids, head, notes};
 use super::plot;
@@ -10,11 +10,11 @@ use std::path::Path;
 
 /// The results of the published run, from the root of the repository.
 const PUBLISHED: &str = "bench/results/levels.json";
-const PAGE: &str = "docs/consistency.md";
+const PAGE: &str = "docs/benchmarks.md";
 const PLOT: &str = "docs/levels.svg";
 /// The lines around the generated part of the page.
-const BEGIN: &str = "<!-- `make table` writes from here -->\n";
-const END: &str = "<!-- to here -->\n";
+const BEGIN: &str = "<!-- generated -->\n";
+const END: &str = "<!-- end of generated -->\n";
 /// Maximum length of a line of prose.
 const WIDTH: usize = 100;
 
@@ -76,7 +76,7 @@ fn circumstances(results: &Results) -> String {
     let etcd = results.etcd_version.as_ref().map(|version| version.replace("Version: ", ""));
     let healthy = &results.phases[0];
     format!(
-        "All figures are from [one run](../{PUBLISHED}) of {} nodes of {}{} on one machine with {} cores. \
+        "All figures are from one run (`{PUBLISHED}`) of {} nodes of {}{} on one machine with {} cores. \
          The round trips were {}. Without a fault the leader was in {}. Each column got {PROBE_RATE} \
          requests a second in each region, half of them writes, and each fault lasted {} s. A sleeping \
          thread woke up {} late at the 99th percentile, so the times include waiting for a processor.",
