@@ -58,6 +58,7 @@ pages! {
     security: "docs/security.md",
     upgrading: "docs/upgrading.md",
     cli: "docs/cli.md",
+    options: "docs/options.md",
 }
 
 #[test]

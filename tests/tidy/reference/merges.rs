@@ -5,7 +5,6 @@ use meridian_tests::manual::check_generated;
 
 /// The words for each call. `{0}` stands for its first argument.
 const PHRASES: &[(&str, &str)] = &[
-    ("Lab::new", ""),
     ("nodes_with_tombstones", ""),
     ("nodes_with_expiring", "Both nodes have k after `{0}`, and it expires in 1000 ms."),
     ("write", "{0} writes {1}: {2}"),
@@ -75,6 +74,10 @@ fn steps(body: &str) -> Vec<String> {
         is_explained |= !comments.is_empty();
         let code = code.concat();
         let value = code.strip_prefix("let ").and_then(|rest| rest.split_once(" = "));
+        // Only what is done with the nodes is a step.
+        if value.is_some_and(|(_, value)| !value.starts_with("nodes")) {
+            continue;
+        }
         match words(value.map_or(&code, |(_, value)| value)) {
             Some(step) => {
                 steps.push(step);

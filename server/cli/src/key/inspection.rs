@@ -17,12 +17,12 @@ pub(super) struct InspectionSummary {
     shard: u16,
     agree: Option<bool>,
     unreachable: Vec<String>,
-    replicas: Vec<InspectedReplica>,
+    replicas: Vec<ReplicaSummary>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct InspectedReplica {
+struct ReplicaSummary {
     node: String,
     quarantined: bool,
     damaged: Option<String>,
@@ -84,7 +84,7 @@ pub(super) fn describe(key: &InspectionSummary, terminal: Terminal) -> String {
     text
 }
 
-fn row(replica: &InspectedReplica) -> Vec<Cell> {
+fn row(replica: &ReplicaSummary) -> Vec<Cell> {
     let kinds: BTreeSet<&str> = replica.head.iter().map(|write| write.kind.as_str()).collect();
     // A write that only sets the time to live has no type.
     let kinds = Vec::from_iter(kinds.into_iter().filter(|kind| *kind != "expiry")).join(", ");
@@ -93,7 +93,7 @@ fn row(replica: &InspectedReplica) -> Vec<Cell> {
 }
 
 /// Returns the values of a replica, the size of its collection, or the reason why it shows neither.
-fn content(replica: &InspectedReplica) -> String {
+fn content(replica: &ReplicaSummary) -> String {
     let states = [
         (replica.quarantined, "(out of service)"),
         (replica.damaged.is_some(), "(damaged)"),
@@ -133,7 +133,7 @@ fn value(write: &InspectedRow) -> Option<String> {
 }
 
 /// Returns the lines that say why a replica differs from the others.
-fn notes(replica: &InspectedReplica) -> Vec<String> {
+fn notes(replica: &ReplicaSummary) -> Vec<String> {
     let node = &replica.node;
     let mut notes = Vec::from_iter(replica.damaged.iter().map(|why| format!("{node} is damaged: {why}")));
     for (writes, verb) in
