@@ -35,12 +35,26 @@ export class ShoppingCart {
    * @returns {Promise<void>}
    */
   async add(sku, qty = 1) {
-    if (!Number.isSafeInteger(qty) || qty < 1) {
-      throw new TypeError(`invalid quantity ${qty}: use an integer above 0`);
-    }
+    checkQuantity(qty);
     // An increment of an older item would be lost if another region checks that item out.
     const push = { op: "push", type: "json", path: ["items"], value: { sku, qty } };
     await this.#write(this.session, Buffer.from(encode(push)));
+  }
+
+  /**
+   * Changes the number of pieces of an article, if it is in the cart. Of two concurrent changes, the
+   * later one wins. Pieces that were added meanwhile stay.
+   * @param {string} sku
+   * @param {number} qty
+   * @returns {Promise<void>}
+   */
+  async setQuantity(sku, qty) {
+    checkQuantity(qty);
+    await this.#update((items) => {
+      const first = items.find((item) => item.sku === sku);
+      const kept = items.filter((item) => item === first || item.sku !== sku);
+      return kept.map((item) => (item === first ? { ...item, qty } : item));
+    });
   }
 
   /**
@@ -106,5 +120,12 @@ export class ShoppingCart {
     const target = keyTarget(this.bucket, this.user, { ttl: this.ttl });
     const headers = { "content-type": "application/json" };
     await this.client.requestIn(session, "POST", target, { bytes, headers });
+  }
+}
+
+/** @param {number} qty */
+function checkQuantity(qty) {
+  if (!Number.isSafeInteger(qty) || qty < 1) {
+    throw new TypeError(`invalid quantity ${qty}: use an integer above 0`);
   }
 }

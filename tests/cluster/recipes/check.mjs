@@ -104,6 +104,10 @@ async function mergingKeys() {
   await moved.remove("jam");
   await moved.checkOut(map({ tea: 3, milk: 1 }));
   assert.deepEqual(await shopping.articles(), map({ tea: 1 }));
+  await shopping.add("tea", 5);
+  await shopping.setQuantity("tea", 2);
+  await shopping.setQuantity("jam", 2);
+  assert.deepEqual(await moved.articles(), map({ tea: 2 }));
 }
 
 async function strongKeys() {

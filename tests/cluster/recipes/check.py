@@ -125,6 +125,10 @@ def merging_keys():
     moved.remove("jam")
     moved.check_out({"tea": 3, "milk": 1})
     assert shopping.articles() == {"tea": 1}
+    shopping.add("tea", 5)
+    shopping.set_quantity("tea", 2)
+    shopping.set_quantity("jam", 2)
+    assert moved.articles() == {"tea": 2}
 
 
 def strong_keys():
@@ -187,7 +191,15 @@ def a_cut():
         near.add("tea", 2)
         far = ShoppingCart(at(N3), "py", "both", Session(near.session.token))
         bought = far.articles()
+        near_set = ShoppingCart(at(N1), "py", "set")
+        far_set = ShoppingCart(at(N3), "py", "set", near_set.session)
+        near_set.add("jam", 2)
+        assert far_set.articles() == {"jam": 2}
         ask("cut n3")
+        for side in near_set, far_set:
+            side.session = Session()
+            side.set_quantity("jam", 3)
+        far_set.add("jam")
         near.add("tea")
         far.check_out(bought)
         far.add("tea", 4)
@@ -203,6 +215,7 @@ def a_cut():
             assert "b" in names and {} in addresses
         ask("heal n3")
         until(lambda: near.articles() == far.articles() == {"tea": 5})
+        until(lambda: near_set.articles() == far_set.articles() == {"jam": 4})
         candidate.result()
         assert terms[1].token > held.token
         assert {"web/1": "10.0.0.7:80"} in addresses

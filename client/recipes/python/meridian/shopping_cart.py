@@ -31,10 +31,23 @@ class ShoppingCart:
 
     def add(self, sku: str, qty: int = 1) -> None:
         """Adds pieces of an article."""
-        if not isinstance(qty, int) or qty < 1:
-            raise ValueError(f"invalid quantity {qty!r}: use an int above 0")
+        _check_quantity(qty)
         # An increment of an older item would be lost if another region checks that item out.
         finish(self._write(self.session, {"op": "push", "value": {"sku": sku, "qty": qty}}))
+
+    def set_quantity(self, sku: str, qty: int) -> None:
+        """Changes the number of pieces of an article, if it is in the cart.
+
+        Of two concurrent changes, the later one wins. Pieces that were added meanwhile stay.
+        """
+        _check_quantity(qty)
+
+        def change(items: Items) -> Items:
+            first = next((item for item in items if item["sku"] == sku), None)
+            kept = [item for item in items if item is first or item["sku"] != sku]
+            return [{**item, "qty": qty} if item is first else item for item in kept]
+
+        self._update(change)
 
     def remove(self, sku: str) -> None:
         """Removes all pieces of an article."""
@@ -87,3 +100,8 @@ class ShoppingCart:
         target = key_target(self.bucket, self.user, ttl=duration(self.ttl))
         body = encode({**op, "type": "json", "path": ["items"]})
         await self.client.call_in(session, "POST", target, body)
+
+
+def _check_quantity(qty: int) -> None:
+    if not isinstance(qty, int) or qty < 1:
+        raise ValueError(f"invalid quantity {qty!r}: use an int above 0")
