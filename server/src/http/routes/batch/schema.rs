@@ -22,7 +22,7 @@ pub(in crate::http) fn all() -> Value {
     let update = json!({
         "op": words(operations::schema::names()), "path": named("FieldPath"),
         "by": named("Score"), "member": named("MemberName"), "keep": words(&["highest", "lowest"]),
-        "members": named("Members"), "value": {},
+        "members": named("Members"), "value": {}, "from": {}, "to": {},
         "content_type": named("ContentType"), "id": named("ElementId"), "after": named("ElementId"),
         "before": named("ElementId"), "end": words(&["front", "back"]), "fields": named("EntryFields"),
         "length": {"type": "integer", "format": "int64", "minimum": 0},

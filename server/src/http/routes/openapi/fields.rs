@@ -256,7 +256,11 @@ fn in_head() -> Vec<FieldRow> {
             matching("^(new|[A-Za-z0-9_-]{32})$"),
             "The pin of an earlier answer, or `new`. Only its node applies a write that cannot be merged. It needs an `Idempotency-Key`.",
         ),
-        ("Meridian-Session", text(), "The newest session, or empty to begin one. The answer is not older than it."),
+        (
+            "Meridian-Session",
+            text(),
+            "The newest session, or empty to begin one. The answer is not older than it.",
+        ),
         ("Idempotency-Key", matching("^([0-9a-fA-F-]{36}|[0-9]+:[ -~]{1,200})$"), idempotency),
         (
             "If-Match",

@@ -37,7 +37,7 @@ pub(in crate::http) fn all() -> Value {
     let members = named("Members");
     let member = named("MemberName");
     let ops = list(named("Operation"), 1, OPERATIONS_MAX);
-    let path = list(named("MemberName"), 0, DEPTH_MAX);
+    let path = list(json!({"anyOf": [member, number]}), 0, DEPTH_MAX);
     let mut all = json!({
         "Members": list(named("MemberName"), 1, OPERATIONS_MAX),
         "FieldPath": described(path, "A field of a map or `json`, from the key down. In a map, only `remove` takes an empty path."),
@@ -79,7 +79,7 @@ pub(in crate::http) fn all() -> Value {
         ),
         "UpdateDocument": on_field(
             "Writes the differences between `from`, a value of a `json` that was read, and `to`. Objects in arrays are recognized by their member `id`.",
-            &["update"], &["to"], json!({"from": {}, "to": {}, "id": {"type": "string", "default": "id"}}),
+            &["update"], &[], json!({"from": {}, "to": {}, "id": {"type": "string", "default": "id"}}),
         ),
         "IncrementFraction": on_field("Adds to a number in a `json`.", &["increment"], &["path", "by"], json!({"by": {"type": "number"}})),
         "Expire": object("Sets the time to live.", &["op", "ttl"], json!({"op": words(&["expire"]), "ttl": named("Time")})),
