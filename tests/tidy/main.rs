@@ -119,7 +119,9 @@ fn every_rust_file_begins_with_a_description() {
 #[test]
 fn relative_links_in_the_docs_resolve() {
     let mut pages = files("docs", "md");
-    pages.extend(files("", "md").into_iter().filter(|page| page.ends_with("README.md") && !page.starts_with("docs")));
+    pages.extend(
+        files("", "md").into_iter().filter(|page| page.ends_with("README.md") && !page.starts_with("docs")),
+    );
     check(&pages, |path, text| {
         let here = root().join(path.parent().unwrap_or(Path::new("")));
         dead_links(text, |file, place| {

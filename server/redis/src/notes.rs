@@ -1,7 +1,7 @@
 //! The notes of the manual on how single commands differ from Redis, and on the errors.
 
 /// The notes, each after the names of its commands.
-pub const NOTES: &[(&str, &str)] = &[
+pub(crate) const NOTES: &[(&str, &str)] = &[
     (
         "append setrange setbit bitfield rename",
         "Each rewrites the whole string, so of two regions that change it at once, the later one wins.",
@@ -225,7 +225,7 @@ pub const NOTES: &[(&str, &str)] = &[
 ];
 
 /// The codes of errors after which nothing was applied, each with its causes.
-pub const ERRORS: &[(&str, &str)] = &[
+pub(crate) const ERRORS: &[(&str, &str)] = &[
     (
         "LOADING",
         "The node is not ready, or no primary has taken the command for 2 s (5 s in a queue database). A \

@@ -145,6 +145,14 @@ async function editsNumbers(scene) {
   await arrives(scene, "e/on", "false");
   await save(page, "Enable");
   await arrives(scene, "e/on", "true");
+  for (const [type, next] of Object.entries({ max: "7", min: "3" })) {
+    await create(scene, type, type, { Number: "5" });
+    await save(page, "Observe", { Number: next });
+    await arrives(scene, `e/${type}`, next);
+  }
+  await create(scene, "visitors", "distinct", { Member: "ada" });
+  await save(page, "Add", { Member: "bob" });
+  await arrives(scene, "e/visitors", "2");
 }
 
 async function editsCollections(scene) {

@@ -18,7 +18,9 @@ fn refusal(line: &str) -> String {
 fn the_help_lists_each_command_once_and_each_group_has_a_valid_example() {
     let mut program = command();
     let help = program.render_help().to_string();
-    assert_eq!(help, program.render_long_help().to_string());
+    for option in ["-h", "--help"] {
+        assert_eq!(command().try_get_matches_from(["meridian", option]).unwrap_err().to_string(), help);
+    }
     let mut listed = Vec::new();
     let groups = help.split("\n\n").skip(2).take_while(|group| !group.starts_with("Options:"));
     for group in groups {
