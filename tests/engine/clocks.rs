@@ -73,6 +73,17 @@ fn a_new_node_with_a_wrong_clock_closes_no_key() {
 }
 
 #[test]
+fn a_key_vouches_only_for_its_own_time() {
+    let lab = &mut cluster(1);
+    set_clocks(lab, RIGHT_MS);
+    let key = new_key(lab);
+    assert_eq!(send(lab, 0, key), Ok(false));
+    set_clocks(lab, WRONG_MS);
+    set_clocks(lab, RIGHT_MS);
+    assert_eq!((send(lab, 0, key), lowered(lab)), (Ok(true), 0));
+}
+
+#[test]
 fn floors_in_the_future_fall_to_the_present() {
     for count in [1, 3] {
         let lab = &mut cluster(count);

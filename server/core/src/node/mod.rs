@@ -469,8 +469,8 @@ impl Node {
             round.list.strike(delta);
         }
         self.turn.changed.insert(shard);
-        if matches!(delta.receipts, Some(ReceiptChange::Add(_))) {
-            self.key_window.take_key();
+        if let Some(ReceiptChange::Add(request)) = &delta.receipts {
+            self.key_window.take_key(request.key);
         }
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
         self.shards[shard].replica.apply(&mut draft, delta)?;

@@ -35,11 +35,8 @@ impl KeyFloor {
         self.floor_ms
     }
 
-    /// Returns the highest floor that the word of a single clock can justify.
+    /// Returns the highest floor that the word of a single clock can justify, once there is one.
     pub(super) fn reachable_ms(&mut self, mono_ms: u64) -> u64 {
-        if self.floor_ms == 0 {
-            return 0;
-        }
         let elapsed_ms = mono_ms - *self.changed_ms.get_or_insert(mono_ms);
         // A clock that was far behind, as after a boot, has lowered a floor that was right.
         self.floor_ms.saturating_add(elapsed_ms).max(self.doubted_ms)
@@ -114,7 +111,6 @@ mod tests {
 
     #[test]
     fn one_clock_justifies_the_elapsed_time_and_the_floor_from_before_it_was_behind() {
-        assert_eq!(KeyFloor::new(0).reachable_ms(9_000), 0);
         let mut floor = KeyFloor::new(NOW.0);
         assert_eq!([1_000, 4_000].map(|mono_ms| floor.reachable_ms(mono_ms)), [NOW.0, NOW.0 + 3_000]);
         floor.correct(4_000, ClusterTime(10), &mut Batch::default());

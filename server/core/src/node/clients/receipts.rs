@@ -38,8 +38,8 @@ pub(crate) struct KeyWindow {
     /// Age up to which keys are accepted, in milliseconds.
     window_ms: u64,
     floor: KeyFloor,
-    /// True once a client has sent a key whose time fits this node's.
-    has_taken_key: bool,
+    /// The time of the last key that was applied, by its client's clock; 0 before the first one.
+    taken_ms: u64,
     closed_by_all: KeyRound,
     settled_by_all: KeyRound,
     planted: Planted,
@@ -74,7 +74,7 @@ impl KeyWindow {
         KeyWindow {
             window_ms,
             floor: KeyFloor::new(floor_ms),
-            has_taken_key: false,
+            taken_ms: 0,
             closed_by_all: KeyRound::default(),
             settled_by_all: KeyRound::default(),
             planted,
@@ -91,8 +91,8 @@ impl KeyWindow {
     }
 
     /// Takes note that a client's key was accepted.
-    pub(crate) fn take_key(&mut self) {
-        self.has_taken_key = true;
+    pub(crate) fn take_key(&mut self, key: IdempotencyKey) {
+        self.taken_ms = key.time_ms;
     }
 
     /// Returns the time of the latest key that this node accepts, in milliseconds since 1970.
@@ -135,10 +135,12 @@ impl KeyWindow {
     fn close(&mut self, now: Now, clock: &ClusterClock, batch: &mut Batch) {
         let Some(time) = clock.agreed_time(now) else { return };
         let mut floor_ms = time.0.saturating_sub(self.window_ms);
-        // A client's clock vouches for the first floor of a single node.
-        let is_first = core::mem::take(&mut self.has_taken_key) && self.floor.ms() == 0;
-        if clock.confirmed_time(now).is_none() && !is_first && !self.planted.has(Bug::FloorByOneClock) {
-            floor_ms = floor_ms.min(self.floor.reachable_ms(now.mono_ms));
+        if clock.confirmed_time(now).is_none() && !self.planted.has(Bug::FloorByOneClock) {
+            floor_ms = floor_ms.min(match self.floor.ms() {
+                // A client's clock vouches for the first floor of a single node.
+                0 => self.taken_ms.saturating_sub(self.window_ms),
+                _ => self.floor.reachable_ms(now.mono_ms),
+            });
         }
         if floor_ms >= self.floor.ms() + self.window_ms / 1_000 {
             self.floor.raise(now.mono_ms, floor_ms, batch);
