@@ -19,7 +19,7 @@ use meridian_core::replica::write::WriteRequest;
 use meridian_core::store::storage::Space;
 use meridian_core::types::Refusal;
 use meridian_redis::reply::Reply;
-use meridian_tests::lab::{Lab, Nobody, SHARD, bucket, increment, key, node_id};
+use meridian_tests::lab::{Lab, Nobody, SHARD, bucket, config, increment, key, node_id};
 
 /// Returns the answer of a node's replica.
 fn shown(lab: &mut Lab, at: usize, line: &str) -> String {
@@ -254,6 +254,23 @@ fn no_purge_deletes_a_key_between_a_change_of_the_majority_and_the_next_home() {
     assert_eq!(lab.rows(0, Space::Head).len(), heads);
     pass(lab, 15_000, &[]);
     assert_eq!(lab.rows(0, Space::Head).len(), heads - 1);
+}
+
+/// The absent holder may have a round that keeps the key, and return before the next home.
+#[test]
+fn only_a_home_purges_without_all_holders() {
+    let lab = &mut with_home(3, None);
+    run(lab, 0, "SET k v PX 5000");
+    pass(lab, 1_000, &[]);
+    let heads = lab.rows(1, Space::Head).len();
+    propose(lab, 0, "PERSIST k");
+    (0..3).for_each(|at| lab.set_ahead(at, 2 * config().expiry_grace_ms));
+    pass_losing(lab, 40_000, |from, to, message| {
+        from == 0 || to == 0 || matches!(message, Message::Promise(_))
+    });
+    assert_eq!(lab.rows(1, Space::Head).len(), heads);
+    pass(lab, 60_000, &[0]);
+    assert_eq!(lab.rows(1, Space::Head).len(), heads - 1);
 }
 
 #[test]

@@ -183,11 +183,20 @@ impl QueueHomes {
         self.shards.get_mut(&shard).into_iter().for_each(|election| election.want(now_ms));
     }
 
-    /// True if a shard has had rounds, but none since its holders or their majority changed. A node
-    /// that has left may then return with a round, and the next home would commit that.
-    pub(crate) fn lacks_opening(&self, shard: ShardId, membership: &Membership) -> bool {
-        let term = self.shards.get(&shard).map(|election| election.rounds.vote.round().id.term);
-        term.is_some_and(|term| term.number > 0 && term.rule < scope_of(membership, shard).rule())
+    /// True if a node that a question at this level does not reach may return with a round, which
+    /// the next home would commit. Only the opening round of a home rules that out.
+    pub(crate) fn may_miss_round(
+        &self,
+        shard: ShardId,
+        level: Level,
+        membership: &Membership,
+        now_ms: u64,
+    ) -> bool {
+        let Some(election) = self.shards.get(&shard) else { return false };
+        let term = election.rounds.vote.round().id.term;
+        let may_have_left = term.rule < scope_of(membership, shard).rule();
+        let is_home = election.claim.as_ref().is_some_and(|claim| claim.admits(now_ms));
+        term.number > 0 && (may_have_left || level != Level::All && !is_home)
     }
 
     /// True if this node may write to the queue databases of a shard.

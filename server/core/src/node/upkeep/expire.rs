@@ -117,8 +117,9 @@ impl Node {
 
     /// Begins the next phase of a round, after the wait of the present one has ended.
     pub(crate) fn advance_purge(&mut self, shard: ShardId) {
-        // A round that no present holder knows of may keep a key. A new home rules that round out.
-        if self.homes.lacks_opening(shard, &self.membership) {
+        let Some(level) = self.shards[shard].purges.round.as_ref().map(|round| round.level) else { return };
+        // In a queue database, a round that none of the asked holders knows of may keep a key.
+        if self.homes.may_miss_round(shard, level, &self.membership, self.stepped_ms) {
             self.homes.want(shard, self.stepped_ms);
             return self.end_purge(shard);
         }
