@@ -13,7 +13,7 @@ fn list() -> String {
         writeln!(text, "| {title} | {} |", names.join(" ")).expect("a string takes any text");
     }
     text.push_str(
-        "\nThese commands get the error `ERR unsupported command`:\n\n| reason | commands |\n|---|---|\n",
+        "\n## Refused commands\n\nThese commands get the error `ERR unsupported command`:\n\n| reason | commands |\n|---|---|\n",
     );
     for (reason, names) in unsupported::REASONS {
         writeln!(text, "| {reason} | {} |", names.to_ascii_uppercase()).expect("a string takes any text");
