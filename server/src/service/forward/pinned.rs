@@ -256,8 +256,8 @@ impl<C: WritingCall> PinnedCall<'_, C> {
             if failed.is_none() && !has_code(&answer, Code::PinRequired) || is_refused_first {
                 return unless_open(answer, &may_be_applied);
             }
-            // The node has just gone, does not hold the key, or does not serve yet. That says nothing
-            // about an earlier attempt, so it counts as not reached.
+            // The node has just gone, does not hold the key, or does not serve yet. That says
+            // nothing about an earlier attempt, so it counts as not reached.
             let is_unfit = has_code(&answer, Code::NotReady);
             served = if is_unfit && is_refused(&answer) { served } else { answer };
         }
