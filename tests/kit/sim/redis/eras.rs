@@ -47,9 +47,16 @@ impl Simulation {
 
     /// Takes note that a node has lost its disk, or a part of its log.
     pub(in super::super) fn lose_holder(&mut self, at: usize) {
+        let (lost, shard) = (&self.machines[at], self.queue_shard());
+        // New holders can copy the votes of a damaged replica, but not its rows.
+        let has_rows = |other: &Machine| other.replica(shard).vector().includes(lost.replica(shard).low());
+        let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
+        let was_only_copy = lost.is_out_of_service(shard) && !others.any(|(_, other)| has_rows(other));
         let maps = self.machines.iter().map(Machine::map);
-        let ended: BTreeSet<Lineage> =
-            maps.filter(|map| !self.can_lose(map, node_id(at))).map(|map| map.lineage).collect();
+        let ended: BTreeSet<Lineage> = maps
+            .filter(|map| was_only_copy || !self.can_lose(map, node_id(at)))
+            .map(|map| map.lineage)
+            .collect();
         for lineage in ended {
             self.redis.homes.ends.0.entry(lineage).or_default().0 += 1;
         }
