@@ -232,7 +232,7 @@ impl<C: WritingCall> PinnedCall<'_, C> {
     /// Sends the call to the node that may apply it. If that is slow or fails, asks the other
     /// `nodes` for a receipt. After a refusal of a call that `is_first`, none can have one.
     async fn ask_applier(&self, applier: Applier, nodes: &[DataNode], is_first: bool) -> Served<C::Reply> {
-        let PinnedCall { service, options, call, write } = self;
+        let PinnedCall { service, options, call, .. } = self;
         let others: Vec<DataNode> = nodes.iter().filter(|node| applier != node.id.into()).copied().collect();
         let may_be_applied = AtomicBool::new(false);
         let mut served = self.unreached();
