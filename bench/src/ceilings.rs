@@ -6,7 +6,7 @@ use crate::options::CeilingOptions;
 use crate::race::report::RaceReport;
 use crate::race::servers::{self, BareHttp, Disk};
 use crate::race::summary::{Heat, Standing, quantile};
-use crate::race::{self, Entrant};
+use crate::race::{self, Entrant, ageing};
 use crate::workload::Workload::{Add, Get, Increment, Put};
 use std::cell::RefCell;
 use std::path::Path;
@@ -57,11 +57,16 @@ fn races(
 ) -> anyhow::Result<Vec<Standing>> {
     let process = servers::node(&options.bin, directory)?;
     let server = BareHttp::start(options)?;
+    ageing::fill_log(&process, options)?;
     race::fill::<Connection>(&options.run(&[process.address()], Put))?;
-    let node =
-        |name, workload| Entrant::server::<Connection>(name, options.run(&[process.address()], workload));
-    let bare =
-        |workload| Entrant::server::<Connection>("bare HTTP", options.run(&[server.address], workload));
+    let node = |name, workload| {
+        Entrant::server::<Connection>(name, options.run(&[process.address()], workload))
+            .served_by(process.process().ok())
+    };
+    let bare = |workload| {
+        Entrant::server::<Connection>("bare HTTP", options.run(&[server.address], workload))
+            .served_by([&server.process])
+    };
     let disk = |_| {
         let disk = Disk::measure(options, directory)?;
         syncs_ms.borrow_mut().push(disk.fdatasync_ms);

@@ -260,6 +260,10 @@ pub(crate) struct CeilingOptions {
     /// Size of a value in bytes.
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) value_bytes: usize,
+    /// Do not fill the log of a node before its writes are measured. That saves minutes, and gives
+    /// higher rates than a node in use has.
+    #[arg(long)]
+    pub(crate) young: bool,
     /// Seed for keys and values.
     #[arg(long, value_name = "N", default_value_t = 42)]
     pub(crate) seed: u64,

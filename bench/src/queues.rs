@@ -27,10 +27,10 @@ pub(crate) fn run(both: &BaselineOptions) -> Result<()> {
     let options = &both.common;
     let mut report = RaceReport::begin(options)?;
     report.race(|directory| {
-        pair::<Redis<16>, _>(both, "SET in a queue database, three nodes", directory, |binary, directory| {
+        pair::<Redis<16>>(both, "SET in a queue database, three nodes", directory, |binary, directory| {
             let cluster = servers::redis_cluster(binary, directory)?;
             let addresses = Vec::from_iter(cluster.nodes.iter().map(NodeProcess::redis));
-            Ok((options.run_on_cluster(&addresses, Put), cluster))
+            Ok((options.run_on_cluster(&addresses, Put), cluster.nodes))
         })
     })?;
     let old = servers::version(&both.old)?;

@@ -5,6 +5,8 @@
 
 mod protobuf;
 mod grpc;
+mod processor;
+pub(crate) mod ageing;
 pub(crate) mod clients;
 pub(crate) mod redis;
 pub(crate) mod summary;
@@ -16,6 +18,8 @@ use crate::options::RunOptions;
 use crate::plan::Plan;
 use crate::report::Row;
 use anyhow::{Context as _, ensure};
+use meridian_harness::Process;
+use processor::ProcessorLedger;
 use summary::{Heat, Standing};
 
 /// A function that measures a program once. It gets the number of the round.
@@ -26,18 +30,26 @@ pub(crate) struct Entrant<'a> {
     name: String,
     /// `None` if this machine cannot measure the program.
     measure: Option<Measure<'a>>,
+    /// The processes whose processor time is reported.
+    servers: Vec<&'a Process>,
 }
 
 impl<'a> Entrant<'a> {
     /// Creates an entrant that a function measures.
     pub(crate) fn new(name: &str, measure: Option<impl Fn(u32) -> anyhow::Result<Heat> + 'a>) -> Self {
-        Entrant { name: name.into(), measure: measure.map(|measure| Box::new(measure) as Measure<'a>) }
+        let measure = measure.map(|measure| Box::new(measure) as Measure<'a>);
+        Entrant { name: name.into(), measure, servers: Vec::new() }
     }
 
     /// Creates an entrant that gets load from a driver. One without endpoints is absent.
     pub(crate) fn server<D: Driver>(name: &str, run: RunOptions) -> Self {
         let is_present = !run.endpoints.is_empty();
-        Entrant::new(name, is_present.then_some(move |_| row_with::<D>(&run).map(Heat::from)))
+        Entrant::new(name, is_present.then_some(move |_| heat::<D>(&run)))
+    }
+
+    /// Names the processes that answer its requests.
+    pub(crate) fn served_by(self, servers: impl IntoIterator<Item = &'a Process>) -> Self {
+        Entrant { servers: servers.into_iter().collect(), ..self }
     }
 }
 
@@ -46,14 +58,16 @@ pub(crate) fn run(work: &str, rounds: u32, entrants: &[Entrant<'_>]) -> anyhow::
     eprintln!("Measuring: {work}");
     let mut heats: Vec<_> = entrants.iter().map(|entrant| (entrant.name.clone(), Vec::new())).collect();
     let mut order: Vec<usize> = (0..entrants.len()).collect();
+    let mut ledger = ProcessorLedger::default();
     for round in 0..rounds {
         for index in order.iter().copied() {
-            let Entrant { name, measure: Some(measure) } = &entrants[index] else { continue };
+            let Entrant { name, measure: Some(measure), servers } = &entrants[index] else { continue };
+            ledger.begin(index, servers)?;
             heats[index].1.push(measure(round).with_context(|| format!("{work}: {name}"))?);
         }
         order.reverse();
     }
-    Ok(Standing::of(work, heats))
+    Ok(Standing::of(work, heats, &ledger.finish()?))
 }
 
 /// Writes all keys, and reads them at every endpoint. Does nothing without endpoints.
@@ -63,6 +77,14 @@ pub(crate) fn fill<D: Driver>(run: &RunOptions) -> anyhow::Result<()> {
     }
     let filled = load::keys_with::<D>(&Plan::new(run), run, &load::resolve(&run.endpoints)?);
     filled.map(drop).with_context(|| format!("cannot fill {}", run.endpoints.join(", ")))
+}
+
+/// Measures one round of a workload.
+pub(crate) fn heat<D: Driver>(options: &RunOptions) -> anyhow::Result<Heat> {
+    let Row { count, per_second, p50_ms, p99_ms, .. } = row_with::<D>(options)?;
+    // The requests of the warm-up are not counted, but the server has worked for them too.
+    let requests = count as f64 + per_second * options.warmup.as_secs_f64();
+    Ok(Heat { per_second, p50_p99_ms: Some([p50_ms, p99_ms]), requests })
 }
 
 /// Measures one workload. No request may fail.

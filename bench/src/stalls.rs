@@ -3,7 +3,6 @@
 mod large;
 
 use crate::http::Connection;
-use crate::load::Driver;
 use crate::options::{CeilingOptions, RunOptions, StallOptions, StallPart};
 use crate::race::redis::Redis;
 use crate::race::report::RaceReport;
@@ -61,8 +60,8 @@ pub(crate) fn run(StallOptions { old, parts, common: options }: &StallOptions) -
 fn races(all: &mut [Candidate<'_>]) -> Result<Vec<Standing>> {
     all.iter_mut().try_for_each(|it| it.slow_down(0))?;
     let mut standings = vec![
-        race(all, "GET", |it, round| measure::<Connection>(&it.http(Get, round)))?,
-        race(all, "GET at the Redis port", |it, round| measure::<Redis>(&it.redis(Get, round)))?,
+        race(all, "GET", |it, round| race::heat::<Connection>(&it.http(Get, round)))?,
+        race(all, "GET at the Redis port", |it, round| race::heat::<Redis>(&it.redis(Get, round)))?,
         race(all, "GET of a cached key beside those", Candidate::cached_read)?,
     ];
     for it in &mut *all {
@@ -74,8 +73,9 @@ fn races(all: &mut [Candidate<'_>]) -> Result<Vec<Standing>> {
         it.cluster.nodes[1].terminate()?;
         it.slow_down(0)?;
     }
-    standings.push(race(all, "SET at the Redis port", |it, round| measure::<Redis>(&it.redis(Put, round)))?);
-    standings.push(race(all, "durable PUT", |it, round| measure::<Connection>(&it.http(Put, round)))?);
+    standings
+        .push(race(all, "SET at the Redis port", |it, round| race::heat::<Redis>(&it.redis(Put, round)))?);
+    standings.push(race(all, "durable PUT", |it, round| race::heat::<Connection>(&it.http(Put, round)))?);
     Ok(standings)
 }
 
@@ -90,10 +90,6 @@ fn race<'a>(
     let entrants: Vec<_> =
         all.iter().map(entrant).map(|(it, measure)| Entrant::new(it.name, Some(measure))).collect();
     race::run(work, all[0].options.rounds, &entrants)
-}
-
-fn measure<D: Driver>(run: &RunOptions) -> Result<Heat> {
-    row_with::<D>(run).map(Heat::from)
 }
 
 impl<'a> Candidate<'a> {
@@ -136,8 +132,8 @@ impl<'a> Candidate<'a> {
     fn cached_read(&self, round: u32) -> Result<Heat> {
         let others = self.redis(Get, round);
         thread::scope(|scope| {
-            let load = scope.spawn(|| measure::<Redis>(&others));
-            let heat = measure::<Redis>(&RunOptions { keys: 1, connections: 1, ..others.clone() });
+            let load = scope.spawn(|| race::heat::<Redis>(&others));
+            let heat = race::heat::<Redis>(&RunOptions { keys: 1, connections: 1, ..others.clone() });
             load.join().unwrap_or_else(|it| panic::resume_unwind(it)).and(heat)
         })
     }
@@ -149,6 +145,6 @@ impl<'a> Candidate<'a> {
             RunOptions { rate: Some(OFFERED_PER_SECOND), warmup: Duration::ZERO, ..self.redis(Put, round) };
         let count = row_with::<Redis>(&run)?.count;
         self.cluster.wait_converged()?;
-        Ok(Heat { per_second: count as f64 / began.elapsed().as_secs_f64(), p50_p99_ms: None })
+        Ok(Heat::of_rate(count as f64 / began.elapsed().as_secs_f64()))
     }
 }

@@ -12,7 +12,7 @@ use std::{env, fs};
 /// A running Redis. It is killed on drop.
 pub struct RedisServer {
     address: SocketAddr,
-    _process: Process,
+    process: Process,
 }
 
 impl RedisServer {
@@ -39,12 +39,17 @@ impl RedisServer {
             .log(directory.join(format!("redis-{}.log", address.port())))
             .start()?;
         process.wait_listening(address)?;
-        Ok(RedisServer { address, _process: process })
+        Ok(RedisServer { address, process })
     }
 
     /// Returns the address of the server.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns its process.
+    pub fn process(&self) -> &Process {
+        &self.process
     }
 }
 

@@ -6,7 +6,7 @@ use crate::race::clients::RustClient;
 use crate::race::redis::Redis;
 use crate::race::servers::{self, BareHttp, Disk};
 use crate::race::summary::{Heat, Standing};
-use crate::race::{self, Entrant, row_with};
+use crate::race::{self, Entrant, ageing, row_with};
 use crate::workload::Workload::{Get, Put};
 use anyhow::{Context as _, bail};
 use meridian_harness::redis_server::RedisServer;
@@ -25,21 +25,29 @@ pub(super) fn run(
     let redis = redis.map(|binary| servers::redis(binary, directory)).transpose()?;
     let on_node = |workload| options.run(&[node.address()], workload);
     let on_redis = |workload| options.run(redis.as_ref().map(RedisServer::address).as_slice(), workload);
+    ageing::fill_log(&node, options)?;
     race::fill::<Connection>(&on_node(Put))?;
     race::fill::<Redis>(&on_redis(Put))?;
+    let process = node.process()?;
     let servers = |workload| {
         vec![
-            Entrant::server::<Connection>("Meridian", on_node(workload)),
-            Entrant::server::<RustClient<true>>("Meridian, Rust client", on_node(workload)),
-            Entrant::server::<Redis>("Redis", on_redis(workload)),
-            Entrant::server::<Connection>("bare HTTP", options.run(&[bare.address], workload)),
+            Entrant::server::<Connection>("Meridian", on_node(workload)).served_by([process]),
+            Entrant::server::<RustClient<true>>("Meridian, Rust client", on_node(workload))
+                .served_by([process]),
+            Entrant::server::<Redis>("Redis", on_redis(workload))
+                .served_by(redis.iter().map(RedisServer::process)),
+            Entrant::server::<Connection>("bare HTTP", options.run(&[bare.address], workload))
+                .served_by([&bare.process]),
         ]
     };
     let disk = |_| Disk::measure(options, directory).map(Heat::from);
-    let driver = driver_statistics(node.process()?.id())?;
+    let driver = driver_statistics(process.id())?;
     let writer = driver.as_deref().map(|driver| |_| writer(on_node(Put), driver));
     let mut writers = servers(Put);
-    writers.extend([Entrant::new("bare disk", Some(disk)), Entrant::new("the writing thread", writer)]);
+    writers.extend([
+        Entrant::new("bare disk", Some(disk)),
+        Entrant::new("the writing thread", writer).served_by([process]),
+    ]);
     Ok(vec![
         race::run("durable PUT, one node", options.rounds, &writers)?,
         race::run("GET, one node", options.rounds, &servers(Get))?,
@@ -74,5 +82,5 @@ fn writer(run: RunOptions, statistics: &Path) -> anyhow::Result<Heat> {
     };
     let before = busy()?;
     let writes = row_with::<Connection>(&RunOptions { warmup: Duration::ZERO, ..run })?.count;
-    Ok(Heat { per_second: writes as f64 / (busy()? - before).as_secs_f64(), p50_p99_ms: None })
+    Ok(Heat::of_rate(writes as f64 / (busy()? - before).as_secs_f64()))
 }

@@ -4,8 +4,9 @@
 use crate::options::{CeilingOptions, PeerOptions};
 use crate::race::servers;
 use crate::race::summary::{Heat, Standing};
-use crate::race::{self, Entrant};
+use crate::race::{self, Entrant, ageing};
 use anyhow::{Context as _, ensure};
+use meridian_harness::Process;
 use meridian_harness::redis_server::{RedisServer, unpacked};
 use meridian_harness::resp::{Connection, Frame};
 use std::net::SocketAddr;
@@ -25,8 +26,13 @@ const WRITES: [&str; 7] = ["SET", "INCR", "HSET", "SADD", "ZADD", "LPUSH", "XADD
 /// Number of items that one command adds to the list of LPOP.
 const REFILL_ITEMS: u64 = 100;
 
-/// The name of a server, and its address if it is installed.
-type NamedServer<'a> = (&'a str, Option<SocketAddr>);
+/// A server, or the nodes of a region behind one address.
+struct NamedServer<'a> {
+    name: &'a str,
+    /// `None` if the server is not installed.
+    address: Option<SocketAddr>,
+    processes: Vec<&'a Process>,
+}
 
 /// One kind of load from `redis-benchmark`.
 #[derive(Clone, Copy)]
@@ -57,9 +63,15 @@ pub(super) fn one_node(
         ("Valkey", start("valkey", peers.valkey.as_deref(), servers::redis)?),
         ("Kvrocks", start("kvrocks", peers.kvrocks.as_deref(), servers::kvrocks)?),
     ];
-    let mut servers = vec![("Meridian", Some(node.redis()))];
-    servers.extend(others.iter().map(|(name, server)| (*name, server.as_ref().map(RedisServer::address))));
-    for (name, address) in &servers {
+    ageing::fill_log(&node, &peers.common)?;
+    let mut servers =
+        vec![NamedServer { name: "Meridian", address: Some(node.redis()), processes: vec![node.process()?] }];
+    servers.extend(others.iter().map(|(name, server)| NamedServer {
+        name,
+        address: server.as_ref().map(RedisServer::address),
+        processes: server.iter().map(RedisServer::process).collect(),
+    }));
+    for NamedServer { name, address, .. } in &servers {
         eprintln!("Loading: {name}");
         address.iter().try_for_each(|address| load.prepare(*address, peers.load_time))?;
     }
@@ -83,9 +95,12 @@ pub(super) fn region(
         node.map(|node| node.redis()).context("the region has no home")
     };
     let (other, home) = (find(false)?, find(true)?);
+    ageing::fill_log(&cluster.nodes[0], options)?;
     load.prepare(home, Duration::ZERO)?;
     cluster.wait_converged()?;
-    let servers = [("through another node", Some(other)), ("at the home", Some(home))];
+    let servers = [("through another node", other), ("at the home", home)].map(|(name, address)| {
+        NamedServer { name, address: Some(address), processes: servers::processes(&cluster).collect() }
+    });
     let loads = ["GET", "SET"].map(|command| CommandLoad { command, ..load });
     loads.into_iter().map(|load| load.race(", three nodes", &servers)).collect()
 }
@@ -99,8 +114,13 @@ pub(super) fn types(
     let options = &peers.common;
     let load = CommandLoad { program: &benchmark(redis)?, options, command: "SET", pipeline: 1 };
     let node = servers::redis_node(&options.bin, directory)?;
+    ageing::fill_log(&node, options)?;
     load.prepare(node.redis(), peers.load_time)?;
-    let entrant = |command| CommandLoad { command, ..load }.entrant((command, Some(node.redis())));
+    let entrant = |command| {
+        let server =
+            NamedServer { name: command, address: Some(node.redis()), processes: vec![node.process()?] };
+        CommandLoad { command, ..load }.entrant(&server)
+    };
     let entrants = ["SET", "ZADD", "LPUSH", "LPOP", "XADD"].map(entrant);
     let entrants = entrants.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     Ok(vec![race::run("ordered types", options.rounds, &entrants)?])
@@ -129,22 +149,23 @@ impl<'a> CommandLoad<'a> {
         Ok(())
     }
 
-    fn race(self, place: &str, servers: &[NamedServer<'_>]) -> anyhow::Result<Standing> {
+    fn race(self, place: &str, servers: &[NamedServer<'a>]) -> anyhow::Result<Standing> {
         let entrants =
-            servers.iter().map(|server| self.entrant(*server)).collect::<anyhow::Result<Vec<_>>>()?;
+            servers.iter().map(|server| self.entrant(server)).collect::<anyhow::Result<Vec<_>>>()?;
         let pipelines = if self.pipeline > 1 { format!(", pipelines of {PIPELINE}") } else { String::new() };
         race::run(&format!("{}{pipelines}{place}", self.command), self.options.rounds, &entrants)
     }
 
     /// Returns an entrant whose rounds take about the duration of the options. `redis-benchmark`
     /// only takes a number of requests, so a trial run estimates it.
-    fn entrant(self, (name, address): NamedServer<'_>) -> anyhow::Result<Entrant<'a>> {
+    fn entrant(self, server: &NamedServer<'a>) -> anyhow::Result<Entrant<'a>> {
         let rounds = |address| -> anyhow::Result<_> {
             let requests = (self.trial(address)?.per_second * self.options.duration.as_secs_f64()) as u64;
             let requests = requests.max(1).next_multiple_of(self.in_flight());
             Ok(move |_| self.measure(address, requests))
         };
-        Ok(Entrant::new(name, address.map(rounds).transpose()?))
+        Ok(Entrant::new(server.name, server.address.map(rounds).transpose()?)
+            .served_by(server.processes.clone()))
     }
 
     fn in_flight(self) -> u64 {
@@ -175,12 +196,14 @@ impl<'a> CommandLoad<'a> {
         };
         let load =
             format!("-c {connections} -r {keys} -d {value_bytes} -P {} -n {requests} {test}", self.pipeline);
-        heat(&program().words(&load).run()?)
+        // The pushes for LPOP take processor time too, so that of a pop is not known.
+        let counted = if self.command == "LPOP" { 0 } else { requests };
+        heat(&program().words(&load).run()?, counted)
     }
 }
 
 /// Reads the CSV of one test.
-fn heat(csv: &str) -> anyhow::Result<Heat> {
+fn heat(csv: &str, requests: u64) -> anyhow::Result<Heat> {
     let (names, values) = csv.trim().split_once('\n').with_context(|| format!("cannot parse {csv:?}"))?;
     let column = |name: &str| -> anyhow::Result<f64> {
         let cell = names.split(',').zip(values.split(',')).find(|(head, _)| head.trim_matches('"') == name);
@@ -188,5 +211,5 @@ fn heat(csv: &str) -> anyhow::Result<Heat> {
         number.with_context(|| format!("no {name} in {csv:?}"))
     };
     let latencies = [column("p50_latency_ms")?, column("p99_latency_ms")?];
-    Ok(Heat { per_second: column("rps")?, p50_p99_ms: Some(latencies) })
+    Ok(Heat { per_second: column("rps")?, p50_p99_ms: Some(latencies), requests: requests as f64 })
 }

@@ -3,7 +3,7 @@
 use crate::options::CeilingOptions;
 use crate::race::clients::{EtcdGrpc, EtcdJson, Quorum, Strong};
 use crate::race::summary::Standing;
-use crate::race::{self, Entrant, servers};
+use crate::race::{self, Entrant, ageing, servers};
 use crate::workload::Workload;
 use anyhow::Context as _;
 use meridian_harness::etcd::Etcd;
@@ -22,13 +22,17 @@ pub(super) fn run(
     let members = etcd.as_ref().map(Etcd::addresses).unwrap_or_default();
     let cluster = servers::cluster(&options.bin, directory)?;
     strong::enable(&cluster)?;
+    ageing::fill_log(&cluster.nodes[0], options)?;
+    cluster.wait_converged()?;
     let on_meridian = |workload| options.run_on_cluster(&servers::addresses(&cluster), workload);
     let on_etcd = |workload| options.run_on_cluster(&members, workload);
     race::fill::<Strong>(&on_meridian(Workload::Put))?;
     race::fill::<EtcdGrpc>(&on_etcd(Workload::Put))?;
+    let processes = || etcd.iter().flat_map(|etcd| &etcd.members).map(|member| &member.process);
     let against_etcd = |work, meridian, workload| {
-        let grpc = Entrant::server::<EtcdGrpc>("etcd, gRPC", on_etcd(workload));
-        let json = Entrant::server::<EtcdJson>("etcd, JSON", on_etcd(workload));
+        let meridian = Entrant::served_by(meridian, servers::processes(&cluster));
+        let grpc = Entrant::server::<EtcdGrpc>("etcd, gRPC", on_etcd(workload)).served_by(processes());
+        let json = Entrant::server::<EtcdJson>("etcd, JSON", on_etcd(workload)).served_by(processes());
         race::run(work, options.rounds, &[meridian, grpc, json])
     };
     let quorum = Entrant::server::<Quorum>("Meridian", on_meridian(Workload::Put));

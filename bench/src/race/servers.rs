@@ -13,7 +13,7 @@ use std::path::Path;
 /// `meridian-ceiling` as a plain HTTP server. It is killed on drop.
 pub(crate) struct BareHttp {
     pub(crate) address: SocketAddr,
-    _process: Process,
+    pub(crate) process: Process,
 }
 
 /// The figures of `meridian-ceiling` as a plain writer on the disk.
@@ -58,6 +58,11 @@ pub(crate) fn addresses(cluster: &Cluster) -> Vec<SocketAddr> {
     cluster.nodes.iter().map(NodeProcess::address).collect()
 }
 
+/// Returns the processes of the nodes that run.
+pub(crate) fn processes(cluster: &Cluster) -> impl Iterator<Item = &Process> {
+    cluster.nodes.iter().filter_map(|node| node.process().ok())
+}
+
 /// Starts a Redis or a Valkey that syncs every write.
 pub(crate) fn redis(binary: &Path, directory: &Path) -> anyhow::Result<RedisServer> {
     RedisServer::start_with(unpacked(binary).words("--appendonly yes --appendfsync always"), directory)
@@ -79,7 +84,7 @@ impl BareHttp {
         let address = ports::unused()?;
         let mut process = ceiling(options, "http")?.words(&format!("--http {address}")).start()?;
         process.wait_listening(address)?;
-        Ok(BareHttp { address, _process: process })
+        Ok(BareHttp { address, process })
     }
 }
 
@@ -97,7 +102,7 @@ impl Disk {
 
 impl From<Disk> for Heat {
     fn from(disk: Disk) -> Heat {
-        Heat { per_second: disk.writes_per_second, p50_p99_ms: None }
+        Heat::of_rate(disk.writes_per_second)
     }
 }
 
