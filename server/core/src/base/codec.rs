@@ -206,6 +206,16 @@ impl<'a> Reader<'a> {
     /// Returns [`DecodeError::Number`] and [`DecodeError::Truncated`].
     #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
+        // Most numbers are lengths of one byte. This part is short enough to be inlined.
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok(u64::from(*byte));
+        }
+        self.long_varint()
+    }
+
+    #[inline(never)]
+    fn long_varint(&mut self) -> Result<u64, DecodeError> {
         // Nearly all numbers have at most nine bytes, which need no wider arithmetic.
         let mut value = 0;
         for (at, byte) in self.rest.iter().take(9).enumerate() {
@@ -263,6 +273,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Returns [`DecodeError::Truncated`] and [`DecodeError::Number`].
+    #[inline]
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let count = self.count(1)?;
         self.take(count)

@@ -101,7 +101,7 @@ impl<'a> PageItem<'a> {
         PageItem { place, child: PageId::default(), count: 1 }
     }
 
-    #[inline]
+    #[inline(always)]
     fn decode(input: &mut Reader<'a>, is_inner: bool) -> Result<Self, DecodeError> {
         let place = input.bytes()?;
         if !is_inner {
@@ -177,6 +177,7 @@ impl Placed {
     pub(crate) const BYTES_MIN: usize = 9;
 }
 
+#[inline]
 fn number(input: &mut Reader<'_>) -> Result<u64, DecodeError> {
     input.varint().and_then(|it| (it <= NUMBER_MAX).then_some(it).ok_or(DecodeError::Number))
 }
