@@ -15,6 +15,7 @@
 pub mod damaged;
 pub mod announced;
 mod options;
+mod row_ring;
 mod row_cache;
 mod slot_lists;
 mod waiting;

@@ -69,7 +69,7 @@ pub(super) const COMPACTION_BYTES_MAX: u64 = 128 << 20;
 /// Minimum bytes of the cache. RocksDB aborts with an empty one.
 const CACHE_BYTES_MIN: usize = 256 << 10;
 /// Bytes below which the cache of blocks, which has the indexes and filters, gets half of the
-/// memory and not a quarter.
+/// memory and not an eighth.
 const BLOCKS_BYTES_MIN: usize = 128 << 20;
 /// Number of adjacent deletions for which a table is compacted, because scans must step over them.
 const DELETIONS_ADJACENT: usize = 128;
@@ -115,7 +115,7 @@ impl Sizes {
     }
 
     pub(super) fn rows_bytes(self) -> usize {
-        self.cache_bytes - (self.cache_bytes / 4).max(BLOCKS_BYTES_MIN.min(self.cache_bytes / 2))
+        self.cache_bytes - (self.cache_bytes / 8).max(BLOCKS_BYTES_MIN.min(self.cache_bytes / 2))
     }
 }
 

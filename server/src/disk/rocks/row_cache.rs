@@ -6,74 +6,43 @@
 //! - Readers look at different versions of the database. So each row has the version since which it
 //!   has had its value, and older readers ask RocksDB. A write changes the cache before the
 //!   database, and a value that was read before a write to its stripe is not cached.
-//! - A full stripe evicts the rows that were not read since its hand last passed them (CLOCK, after
-//!   Corbató, *A Paging Experiment with the Multics System*, 1968).
+//! - Each stripe keeps its rows in [a ring](super::row_ring), which evicts those that are not used.
 
+use super::row_ring::{RingName, RowRing, SEGMENT_BYTES_MAX};
 use meridian_core::store::storage::Space;
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
-use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of parts of the cache, each with its own lock.
 const STRIPES: usize = 1024;
-/// Number of steps in which the hand passes all rows of a stripe.
-const SECTORS: u8 = 8;
 /// Maximum bytes of a cached row. A longer one is read from RocksDB each time.
-pub(super) const ROW_BYTES_MAX: usize = 4096;
-/// Approximate bytes that a row takes beside its key and value.
-const ROW_OVERHEAD_BYTES: usize = 96;
+pub(super) const ROW_BYTES_MAX: usize = SEGMENT_BYTES_MAX / 2;
 /// Bytes that the prefix of a counter's slots adds to the key of its head, unless that is escaped.
 const SLOTS_MARK_BYTES: usize = 2;
 
 /// The cache.
 pub(super) struct RowCache {
     stripes: Box<[Mutex<Stripe>]>,
-    /// Maximum bytes of a stripe. At the limit rows are evicted.
-    stripe_bytes_max: usize,
 }
 
 /// The name of a row in the cache.
 #[derive(Clone, Copy)]
 pub(super) struct RowName<'a> {
-    space: Space,
-    key: &'a [u8],
-    hash: u64,
+    stripe: usize,
+    in_ring: RingName<'a>,
 }
 
-#[derive(Default)]
 struct Stripe {
-    /// The rows by the hashes of their names. Of two rows with the same hash, the later one stays.
-    rows: HashMap<u64, CachedRow, BuildHasherDefault<KnownHash>>,
-    bytes: usize,
+    rows: RowRing,
     /// The first version that shows the last write to a key of this stripe.
     written: u64,
-    /// The sector from which rows were evicted last.
-    hand: u8,
 }
-
-struct CachedRow {
-    /// The key, followed by the value.
-    bytes: Box<[u8]>,
-    /// A version from which on the row has this value.
-    since: u64,
-    key_bytes: u16,
-    space: Space,
-    exists: bool,
-    /// True if the row was read since the hand has passed it.
-    is_used: bool,
-}
-
-/// A hasher for numbers that are hashes already.
-#[derive(Default)]
-struct KnownHash(u64);
 
 impl<'a> RowName<'a> {
     /// Names a row; `None` in the spaces whose rows are hardly read twice.
     pub(super) fn of(space: Space, key: &'a [u8]) -> Option<Self> {
         let is_cached = matches!(space, Space::Head | Space::Cell | Space::Meta);
-        is_cached.then(|| RowName { space, key, hash: xxh3_64_with_seed(key, space as u64) })
+        is_cached.then(|| RowName::new(space, key, xxh3_64_with_seed(key, space as u64)))
     }
 
     /// Names the list of the slots with a prefix. No row has that key.
@@ -82,35 +51,42 @@ impl<'a> RowName<'a> {
     /// hash table, which the processor has just fetched.
     pub(super) fn of_slots(prefix: &'a [u8]) -> Self {
         let head = &prefix[..prefix.len().saturating_sub(SLOTS_MARK_BYTES)];
-        let hash = xxh3_64_with_seed(head, Space::Head as u64) ^ (1 << 63);
-        RowName { space: Space::Cell, key: prefix, hash }
+        RowName::new(Space::Cell, prefix, xxh3_64_with_seed(head, Space::Head as u64) ^ (1 << 31))
+    }
+
+    fn new(space: Space, key: &'a [u8], hash: u64) -> Self {
+        let in_ring = RingName { space: space as u8, key, hash: hash as u32 };
+        RowName { stripe: (hash >> 32) as usize % STRIPES, in_ring }
     }
 }
 
 impl RowCache {
     /// Creates an empty cache that takes at most about `bytes_max` bytes.
     pub(super) fn new(bytes_max: usize) -> RowCache {
-        let stripes = (0..STRIPES).map(|_| Mutex::default()).collect();
-        RowCache { stripes, stripe_bytes_max: bytes_max / STRIPES }
+        let stripe = |_| Mutex::new(Stripe { rows: RowRing::new(bytes_max / STRIPES), written: 0 });
+        RowCache { stripes: (0..STRIPES).map(stripe).collect() }
     }
 
     /// Shows the value of a row at a version to `look`, which must not use the cache. If it is not
     /// cached, calls `read`, which must show that version or a later one.
     pub(super) fn look<V: AsRef<[u8]>, T, E>(
         &self,
-        name: RowName<'_>,
+        RowName { stripe, in_ring: name }: RowName<'_>,
         version: u64,
         read: impl FnOnce() -> Result<Option<V>, E>,
         look: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Result<T, E> {
-        if let Some(row) = self.stripe(name).row(name).filter(|row| row.since <= version) {
-            row.is_used = true;
+        let stripe = &self.stripes[stripe];
+        if let Some(mut row) = lock(stripe).rows.row(name).filter(|row| row.since() <= version) {
+            row.mark_used();
             return Ok(look(row.value()));
         }
         let value = read()?;
         let value = value.as_ref().map(V::as_ref);
-        if let Some(mut stripe) = Some(self.stripe(name)).filter(|stripe| stripe.written <= version) {
-            stripe.insert(name, value, self.stripe_bytes_max);
+        if let Stripe { rows, written } = &mut *lock(stripe)
+            && *written <= version
+        {
+            rows.insert(name, value, *written);
         }
         Ok(look(value))
     }
@@ -119,89 +95,25 @@ impl RowCache {
     /// If the row is cached, `change` turns its value into the new one, or `None` to forget it.
     pub(super) fn change<V: AsRef<[u8]>>(
         &self,
-        name: RowName<'_>,
+        RowName { stripe, in_ring: name }: RowName<'_>,
         version: u64,
         change: impl FnOnce(Option<&[u8]>) -> Option<V>,
     ) {
-        let mut stripe = self.stripe(name);
-        stripe.written = version;
-        let Some(row) = stripe.row(name) else { return };
+        let Stripe { rows, written } = &mut *lock(&self.stripes[stripe]);
+        *written = version;
+        let Some(mut row) = rows.row(name) else { return };
         match change(row.value()).as_ref().map(V::as_ref) {
-            // Memory that is freed at random places would slow down all later allocations.
             Some(value) if row.value().is_some_and(|old| old.len() == value.len()) => {
-                row.bytes[name.key.len()..].copy_from_slice(value);
-                row.since = version;
+                row.overwrite(value, version)
             }
-            Some(value) => stripe.insert(name, Some(value), self.stripe_bytes_max),
-            None => drop(stripe.remove(name)),
+            Some(value) => rows.insert(name, Some(value), version),
+            None => drop(rows.remove(name)),
         }
     }
 
-    /// Returns the approximate bytes of the cached rows.
+    /// Returns the bytes of memory that the cached rows take.
     pub(super) fn bytes(&self) -> usize {
-        self.stripes.iter().map(|stripe| lock(stripe).bytes).sum()
-    }
-
-    fn stripe(&self, name: RowName<'_>) -> MutexGuard<'_, Stripe> {
-        // The hash table uses the lowest and the highest bits.
-        lock(&self.stripes[(name.hash >> 32) as usize % STRIPES])
-    }
-}
-
-impl Stripe {
-    fn row(&mut self, name: RowName<'_>) -> Option<&mut CachedRow> {
-        let row = self.rows.get_mut(&name.hash)?;
-        (row.space == name.space && &row.bytes[..row.key_bytes.into()] == name.key).then_some(row)
-    }
-
-    fn insert(&mut self, name: RowName<'_>, value: Option<&[u8]>, bytes_max: usize) {
-        // One read alone is no use, so a pass over many keys evicts mostly its own.
-        let is_used = self.remove(name).is_some_and(|row| row.is_used);
-        let (exists, value) = (value.is_some(), value.unwrap_or_default());
-        let bytes = name.key.len() + value.len() + ROW_OVERHEAD_BYTES;
-        if bytes > ROW_BYTES_MAX.min(bytes_max) {
-            return;
-        }
-        while self.bytes + bytes > bytes_max {
-            self.evict();
-        }
-        self.bytes += bytes;
-        let (RowName { space, key, hash }, since) = (name, self.written);
-        let (bytes, key_bytes) = ([key, value].concat().into(), key.len() as u16);
-        self.rows.insert(hash, CachedRow { bytes, since, key_bytes, space, exists, is_used });
-    }
-
-    fn remove(&mut self, name: RowName<'_>) -> Option<CachedRow> {
-        self.rows.remove(&name.hash).inspect(|row| self.bytes -= row.footprint())
-    }
-
-    /// Moves the hand over the next sector.
-    fn evict(&mut self) {
-        self.hand = (self.hand + 1) % SECTORS;
-        let is_passed = |hash: u64| (hash >> 48) as u8 % SECTORS == self.hand;
-        let evicted = self.rows.extract_if(|hash, row| is_passed(*hash) && !mem::take(&mut row.is_used));
-        self.bytes -= evicted.map(|(_, row)| row.footprint()).sum::<usize>();
-        self.rows.shrink_to(self.rows.len() * 3 / 2);
-    }
-}
-
-impl CachedRow {
-    fn value(&self) -> Option<&[u8]> {
-        self.exists.then(|| &self.bytes[self.key_bytes.into()..])
-    }
-
-    fn footprint(&self) -> usize {
-        self.bytes.len() + ROW_OVERHEAD_BYTES
-    }
-}
-
-impl Hasher for KnownHash {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = u64::from_ne_bytes(bytes.try_into().expect("only hashes are hashed"));
+        self.stripes.iter().map(|stripe| lock(stripe).rows.bytes()).sum()
     }
 }
 
@@ -279,8 +191,7 @@ mod tests {
             read(&cache, name(&key.to_be_bytes()), 0, &value);
             assert!(is_cached(key % 1_000), "at {key}");
         }
-        // The sector before the hand has filled for longest, and has two ninths of the rows. So a
-        // stripe is eight ninths full on average, less a part of a row.
-        assert!((85..=100).contains(&(cache.bytes() * 100 / (8 << 20))), "{}", cache.bytes());
+        // A stripe this small has four segments, and its index takes the room of one.
+        assert!((75..=100).contains(&(cache.bytes() * 100 / (8 << 20))), "{}", cache.bytes());
     }
 }
