@@ -194,7 +194,7 @@ fuzz: .setup ## fuzzes all decoders with RUNS inputs each, or one with TARGET=na
 	$(FUZZ_DIRECTORY)/$(FUZZ_HOST)/release/decoders --runs $(RUNS) --directory "$(FUZZ_DIRECTORY)" \
 		--seconds $(FUZZ_SECONDS) $(if $(TARGET),--target $(TARGET)) $(if $(INPUT),--input $(INPUT))
 
-bench: build ## measures one node in 3 minutes, and writes the figures to RESULT=file
+bench: build ## measures one node, and writes the figures to RESULT=file
 	@mkdir -p "$(dir $(RESULT))"
 	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
 	cargo run --release --quiet --package meridian-bench -- ceilings \
@@ -266,7 +266,7 @@ RUN_PEERS = mkdir -p "$(dir $(RESULT))"; \
 	--label "$$(git describe --always --dirty 2>/dev/null || echo unknown)" --json "$(RESULT)"
 .PHONY: peers
 peers: RESULT = $(TARGET_DIRECTORY)/bench/peers.json
-peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd in 10 minutes, and writes the figures to RESULT=file
+peers: $(REDIS) $(ETCD) build ## compares Meridian with Redis and etcd, and writes the figures to RESULT=file
 	cargo build --release --quiet --package meridian --features ceiling --bin meridian-ceiling
 	$(RUN_PEERS) $(if $(ETCD),--etcd "$(ETCD)") $(ARGS)
 	@echo "All figures: $(RESULT)"
@@ -291,7 +291,7 @@ redis-test: $(REDIS_FOLLOWED) build ## compares the replies to a million random 
 
 .PHONY: redis-bench
 redis-bench: RESULT = $(TARGET_DIRECTORY)/bench/redis.json
-redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks in 17 minutes, and writes RESULT=file
+redis-bench: $(REDIS) $(VALKEY) $(KVROCKS) build ## compares the Redis port with Redis, Valkey and Kvrocks, and writes RESULT=file
 	$(RUN_PEERS) --parts redis-port,redis-region,redis-types $(if $(VALKEY),--valkey "$(VALKEY)") $(if $(KVROCKS),--kvrocks "$(KVROCKS)") $(ARGS)
 	@echo "All figures: $(RESULT)"
 
