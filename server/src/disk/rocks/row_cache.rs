@@ -104,7 +104,7 @@ impl RowCache {
         let Some(mut row) = rows.row(name) else { return };
         match change(row.value()).as_ref().map(V::as_ref) {
             Some(value) if row.value().is_some_and(|old| old.len() == value.len()) => {
-                row.overwrite(value, version)
+                row.overwrite(value, version);
             }
             Some(value) => rows.insert(name, Some(value), version),
             None => drop(rows.remove(name)),
