@@ -52,7 +52,8 @@ fn pin_of(answer: &Answer) -> String {
 
 /// Returns the index of the holder that has answered.
 fn holder_of(answer: &Answer) -> usize {
-    usize::from(answer.header("meridian-served-by").is_some_and(|node| node.starts_with("n2;")))
+    let node = answer.header("meridian-served-by").expect("each answer names a node");
+    ["n1;", "n2;"].iter().position(|holder| node.starts_with(holder)).expect("a holder has answered")
 }
 
 fn refusal(answer: &Answer) -> (u16, String) {
@@ -146,11 +147,14 @@ fn a_repeat_without_a_pin_applies_only_at_the_node_that_got_the_first_attempt() 
         let merging = KeyedWrite::new("/v1/kv/b/visits", RETURN);
         assert_eq!(merging.send(&cluster.nodes[2], "")?.status, 200);
         // The gateway prefers the holder that answers faster, which can change with any request.
+        // The answer to a batch that it has divided names no holder, but only one of them changes.
+        let values =
+            || ["jobs", "stock"].map(|key| cluster.nodes[1].get(&format!("/v1/kv/b/{key}")).unwrap().text());
         let mut holders = Vec::new();
         for write in &writes {
-            let answer = write.send(&cluster.nodes[2], "")?;
-            assert_eq!(answer.status, 200);
-            holders.push(holder_of(&answer));
+            let before = values();
+            assert_eq!(write.send(&cluster.nodes[2], "")?.status, 200);
+            holders.push(usize::from(values() != before));
         }
         let first = holders[0];
         cluster.nodes[first].kill()?;
