@@ -1,6 +1,7 @@
 //! The RocksDB storage, which must pass the conformance suite, and the data directory.
 
-use meridian_core::store::rows::split_slot;
+use meridian_core::store::rows::reencode::sealed;
+use meridian_core::store::rows::{LogEpoch, split_slot};
 use meridian_core::store::storage::{Batch, Read, Space};
 use meridian_server::disk::data_dir::{DataDir, DataDirError, is_in_use};
 
@@ -379,4 +380,51 @@ fn a_directory_with_recorded_damage_is_refused_until_the_record_is_removed() {
     assert!(error.to_string().contains("shard 3") && error.to_string().contains("shard 5"), "{error}");
     fs::remove_file(dir.path().join("DAMAGED")).expect("it was there");
     data.open_database(CACHE_BYTES).expect("it opens");
+}
+
+// -- old epochs of the log ------------------------------------------------------------------------
+
+#[test]
+fn old_epochs_are_dropped_when_no_snapshot_can_read_them() {
+    const ROW_BYTES: usize = 1 << 20;
+    let directory = directory();
+    let rocks = open(&directory);
+    let write = |space, key: Vec<u8>, value: Option<Vec<u8>>| {
+        let mut batch = Batch::default();
+        match value {
+            Some(value) => batch.put(space, key, value),
+            None => batch.delete(space, key),
+        }
+        rocks.write_batch(&batch).expect("it is written");
+    };
+    let segment = |epoch: u8| [&[0x1b][..], &[epoch; 18], &[0, 0, 0, epoch]].concat();
+    write(Space::Meta, vec![0x1a], Some(sealed(Space::Meta, &[0x1a], &[40])));
+    let mut random = fastrand::Rng::with_seed(1);
+    for epoch in 0..40 {
+        // Random bytes cannot be compressed, so the rows fill several tables.
+        let mut value = vec![0; ROW_BYTES];
+        random.fill(&mut value);
+        write(Space::Log, LogEpoch(epoch).row(&[1; 18]), Some(value));
+    }
+    [1, 38].into_iter().for_each(|epoch| write(Space::Meta, segment(epoch), Some(Vec::new())));
+    rocks.flush().expect("it is flushed");
+    rocks.compact(Space::Log);
+    let epochs = |disk: &dyn Read| -> Vec<u32> {
+        let is_there = |epoch: &u32| disk.get(Space::Log, &LogEpoch(*epoch).row(&[1; 18])).unwrap().is_some();
+        (0..40).filter(is_there).collect()
+    };
+
+    let reader = rocks.snapshot();
+    write(Space::Meta, segment(1), None);
+    let needed = rocks.needed_epoch().expect("the segments are read");
+    assert_eq!(rocks.drop_epochs_before(needed), Ok(false));
+    rocks.compact(Space::Log);
+    assert_eq!(epochs(&reader).len(), 40);
+
+    drop(reader);
+    assert_eq!(rocks.drop_epochs_before(needed), Ok(true));
+    let left = epochs(&rocks);
+    assert!(left.len() < 30 && left.starts_with(&[0]) && left.ends_with(&[38, 39]), "{left:?}");
+    rocks.compact(Space::Log);
+    assert_eq!(epochs(&rocks), [0, 38, 39]);
 }

@@ -15,6 +15,7 @@ mod expiry;
 mod groups;
 mod health;
 mod holders;
+mod log_epochs;
 mod messages;
 mod node;
 mod outsiders;

@@ -101,7 +101,8 @@ fn delete(lab: &mut Lab, space: Space, row: Vec<u8>) {
 }
 
 fn delete_delta(lab: &mut Lab, seq: u64) {
-    delete(lab, Space::Log, [&[0, 0], &0x101_u64.to_be_bytes()[..], &seq.to_be_bytes()].concat());
+    let (row, _) = lab.rows(N1, Space::Log).swap_remove(seq as usize - 1);
+    delete(lab, Space::Log, row);
 }
 
 /// Replaces the value of a row of the space `Meta`, with a valid checksum.

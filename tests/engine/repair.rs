@@ -15,6 +15,7 @@ use meridian_core::repair::{CanonicalRow, Leaves, RepairRequest, RepairResponse}
 use meridian_core::replica::ReplicaStatus;
 use meridian_core::store::storage::{Batch, Space, Storage};
 use meridian_tests::lab::{Lab, SHARD, config, node_id, put};
+use meridian_tests::stored_log;
 
 const N1: usize = 0;
 const N2: usize = 1;
@@ -354,17 +355,14 @@ fn a_log_that_is_too_large_loses_its_oldest_deltas_first() {
         lab.tick_all(1_000);
         lab.exchange_all();
     }
-    let log = lab.rows(N1, Space::Log);
+    let log = stored_log::rows(&lab.members[N1].disk);
     let mut newest: Vec<u64> = written[40 - log.len()..].iter().map(|dot| dot.seq).collect();
-    let mut logged: Vec<u64> = log
-        .iter()
-        .map(|(row, _)| u64::from_be_bytes(row[10..18].try_into().expect("a sequence number")))
-        .collect();
+    let mut logged: Vec<u64> = log.iter().map(|row| row.dot.seq).collect();
     newest.sort_unstable();
     logged.sort_unstable();
     assert_eq!(logged, newest);
-    let bytes: usize = log.iter().map(|(row, value)| row.len() + value.len()).sum();
-    assert!((BYTES_MAX - 100..=BYTES_MAX).contains(&(bytes as u64)), "{bytes} bytes");
+    let bytes: u64 = log.iter().map(|row| row.bytes).sum();
+    assert!((BYTES_MAX - 100..=BYTES_MAX).contains(&bytes), "{bytes} bytes");
 }
 
 // -- shared by the tests above -------------------------------------------------------------------

@@ -11,6 +11,7 @@
 //!   step;
 //! - [`sim`]: a simulated cluster in one thread, from one seed;
 //! - [`storage_suite`]: the conformance tests for storages;
+//! - [`stored_log`]: the log as a disk has it;
 //! - [`decoders`]: the decoders of core, as targets for fuzzing;
 //! - [`mod@bench`]: one node process with a connection, for tests of single requests;
 //! - [`transcript`]: requests that all nodes must answer alike;
@@ -20,6 +21,7 @@
 //! Node processes, histories and their checkers come from [`meridian_harness`].
 
 pub mod storage_suite;
+pub mod stored_log;
 pub mod writes;
 pub mod seeds;
 pub mod trace;

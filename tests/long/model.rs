@@ -32,6 +32,7 @@ fn thousands_of_schedules_agree_with_the_model() {
         (tally.repairs, 5_000),
         (tally.aborts, 1_250),
         (tally.cut, 100_000),
+        (tally.left, 1_000),
         (tally.contexts, 50_000),
         (tally.refusals, 50_000),
     ];

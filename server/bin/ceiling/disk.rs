@@ -3,6 +3,7 @@
 
 use crate::DiskOptions;
 use anyhow::{Context as _, ensure};
+use meridian_core::store::rows::LogEpoch;
 use meridian_core::store::storage::{Batch, Read as _, Space};
 use meridian_server::disk::rocks::Rocks;
 use serde::Serialize;
@@ -20,6 +21,8 @@ const SYNC_BYTES: usize = 4096;
 const HEAD_OVERHEAD_BYTES: usize = 40;
 /// Bytes of a log row beyond the value.
 const LOG_OVERHEAD_BYTES: usize = 80;
+/// Number of writes of 100 bytes in an epoch of the log.
+const EPOCH_WRITES: u64 = 400_000;
 /// Size of the database's cache: the default of a node.
 const CACHE_BYTES: usize = 64 << 20;
 
@@ -88,7 +91,8 @@ fn write(rocks: &Rocks, options: &DiskOptions) -> anyhow::Result<(u64, f64)> {
             let key = xxh3_64_with_seed(&count.to_be_bytes(), 0) % options.keys;
             let shard = ((key % 256) as u16).to_be_bytes();
             let head = [&shard[..], b"bench\0", format!("key-{key:012}").as_bytes()].concat();
-            let log = [&shard[..], &[7; 8], &count.to_be_bytes()].concat();
+            let epoch = LogEpoch((count / EPOCH_WRITES) as u32 + 1);
+            let log = epoch.row(&[&shard[..], &[7; 8], &count.to_be_bytes()].concat());
             let old = rocks.get(Space::Head, &head)?.map_or(0, |value| value[0]);
             let value = |overhead| {
                 let mut value = vec![b'v'; options.value_bytes + overhead];

@@ -4,9 +4,11 @@
 //! compacts a space when a good part of it is deleted, which costs a constant amount for each
 //! deleted byte. It is more patient while much is written, and less on a nearly full disk.
 //!
-//! With `erase-after`, it also rewrites all tables at regular times.
+//! It drops the epochs of the log that are not needed any more. With `erase-after`, it also
+//! rewrites all tables at regular times.
 
 use super::data_dir::DataDir;
+use super::rocks::old_epochs::NeededEpoch;
 use super::rocks::{Rocks, SpaceUsage};
 use meridian_core::store::storage::{Space, StorageError};
 use std::sync::Arc;
@@ -71,6 +73,8 @@ impl Reclaimer {
             reserve_bytes: reserve_bytes.clone(),
             last: Default::default(),
             was_full: false,
+            needed_epoch: None,
+            asked_at: None,
             erasure,
             paused_until: Instant::now(),
         };
@@ -125,6 +129,10 @@ struct Reclaiming {
     /// The sizes of [`SPACES`] at the last look.
     last: [SpaceUsage; 5],
     was_full: bool,
+    /// The oldest epoch of the log that is needed, until the older ones are dropped.
+    needed_epoch: Option<NeededEpoch>,
+    /// The version of the database when that was last asked.
+    asked_at: Option<u64>,
     /// The time until which a busy database is not compacted.
     paused_until: Instant,
     /// The time between two rewrites of all tables, and the time of the next.
@@ -134,12 +142,27 @@ struct Reclaiming {
 impl Reclaiming {
     fn run(mut self, stopped: &Receiver<()>) {
         while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-            if let Err(error) = self.erase_if_due().and_then(|()| self.look())
+            let dropped = self.drop_old_epochs();
+            if let Err(error) = self.erase_if_due().and_then(|()| self.look()).and(dropped)
                 && stopped.try_recv() == Err(TryRecvError::Empty)
             {
                 tracing::error!("cannot free the space of deleted data: {error:#}");
             }
         }
+    }
+
+    /// Drops the old epochs of the log, as soon as the readers of older snapshots have ended.
+    fn drop_old_epochs(&mut self) -> anyhow::Result<()> {
+        let version = Some(self.rocks.version());
+        if self.needed_epoch.is_none() && mem::replace(&mut self.asked_at, version) != version {
+            self.needed_epoch = Some(self.rocks.needed_epoch()?);
+        }
+        if let Some(needed) = self.needed_epoch
+            && self.rocks.drop_epochs_before(needed)?
+        {
+            self.needed_epoch = None;
+        }
+        Ok(())
     }
 
     /// Rewrites all tables if that is due, so that no file has a row that was deleted before.

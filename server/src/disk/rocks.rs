@@ -9,11 +9,13 @@
 //!   process.
 //!
 //! `options` has the options, `reading` reads rows, `row_cache` caches them, `announced` writes
-//! them, `waiting` notices a slow disk, `usage` estimates sizes, `torn` finds what a power failure
-//! has left, and `damaged` reads a damaged database.
+//! them, `waiting` notices a slow disk, `usage` estimates sizes, `old_epochs` drops old parts of
+//! the log, `torn` finds what a power failure has left, and `damaged` reads a damaged database.
 
 pub mod damaged;
 pub mod announced;
+pub mod old_epochs;
+mod epoch_filter;
 mod options;
 mod row_ring;
 mod row_cache;
@@ -28,6 +30,7 @@ pub use torn::Cuts;
 pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
 
+use epoch_filter::EpochFilter;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::store::storage::{
     Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit,
@@ -89,6 +92,7 @@ struct Inner {
     corruptions: AtomicU64,
     meter: UsageMeter,
     pace: ReadPace,
+    epoch_filter: EpochFilter,
 }
 
 impl Rocks {
@@ -122,9 +126,11 @@ impl Rocks {
     fn open_with(path: &Path, sizes: Sizes, recovery: DBRecoveryMode) -> Result<Rocks, OpenError> {
         let cache = sizes.cache();
         let options = database_options(path, sizes, recovery)?;
-        let db = Db::open_cf_descriptors(&options, path, families(sizes, &cache)).map_err(open_error)?;
+        let epoch_filter = EpochFilter::default();
+        let families = families(sizes, &cache, Some(&epoch_filter));
+        let db = Db::open_cf_descriptors(&options, path, families).map_err(open_error)?;
         merge_small_files(&db)?;
-        Ok(Rocks(Arc::new(Inner::new(db, cache, sizes))))
+        Ok(Rocks(Arc::new(Inner { epoch_filter, ..Inner::new(db, cache, sizes) })))
     }
 
     /// Returns the [`Rocks::version`] that a database would have after opening. Changes none of its
@@ -156,7 +162,8 @@ impl Rocks {
         options.create_if_missing(false);
         let names = Db::list_cf(&options, path).map_err(open_error)?;
         let is_listed = |family: &ColumnFamilyDescriptor| names.iter().any(|name| name == family.name());
-        let (listed, missing): (Vec<_>, Vec<_>) = families(sizes, &cache).into_iter().partition(is_listed);
+        let (listed, missing): (Vec<_>, Vec<_>) =
+            families(sizes, &cache, None).into_iter().partition(is_listed);
         let db = Db::open_cf_descriptors_read_only(&options, path, listed, false).map_err(open_error)?;
         let version = db.latest_sequence_number();
         // RocksDB creates the families one by one, so an interrupted first start leaves only some.
@@ -429,6 +436,7 @@ impl Inner {
             corruptions: AtomicU64::new(0),
             meter: UsageMeter::default(),
             pace: ReadPace::default(),
+            epoch_filter: EpochFilter::default(),
         }
     }
 

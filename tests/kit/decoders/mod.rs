@@ -19,6 +19,7 @@ pub mod samples;
 mod values;
 mod votes;
 mod messages;
+mod row_samples;
 mod rows;
 mod strong;
 mod salvaged;

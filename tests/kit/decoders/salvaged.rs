@@ -111,7 +111,8 @@ fn seeds() -> Vec<Vec<u8>> {
         delta(second, 3, &[]),
     ];
     for delta in &logs {
-        put(&mut rows, Space::Log, &[&[0, 1], &name(delta.dot)[..]].concat(), &delta.to_bytes());
+        let prefix: &[u8] = if delta.dot.seq == 1 { &[0, 1] } else { &[0xff, 0, 0, 0, 9, 0, 1] };
+        put(&mut rows, Space::Log, &[prefix, &name(delta.dot)].concat(), &delta.to_bytes());
     }
     let log_only = rows.clone();
     let held = delta(OriginId(5), 1, &[]);

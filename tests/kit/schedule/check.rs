@@ -115,10 +115,9 @@ impl<D: Disk> Schedule<D> {
         let (low, vector) = (replica.low(), replica.vector());
         let mut bytes = 0;
         let mut logged: BTreeMap<OriginId, Vec<Seq>> = BTreeMap::new();
-        for (row, value) in disk.rows(Space::Log) {
-            let number = |at: usize| u64::from_be_bytes(row[at..at + 8].try_into().expect("eight bytes"));
-            bytes += (row.len() + value.len()) as u64;
-            logged.entry(OriginId(number(2))).or_default().push(number(10));
+        for row in crate::stored_log::rows(disk) {
+            bytes += row.bytes;
+            logged.entry(row.dot.origin).or_default().push(row.dot.seq);
         }
         for last in vector.iter() {
             let found = logged.remove(&last.origin).unwrap_or_default();

@@ -81,6 +81,8 @@ pub struct ScheduleFigures {
     pub expired: u64,
     /// Deltas that were truncated from logs.
     pub cut: u64,
+    /// Rows that a cut had left, and that the disk dropped with their epoch.
+    pub left: u64,
     /// Writes that carried a context.
     pub contexts: u64,
     /// Copies that were deleted because other nodes hold the shard.
@@ -106,6 +108,7 @@ impl ScheduleFigures {
         self.installing += other.installing;
         self.expired += other.expired;
         self.cut += other.cut;
+        self.left += other.left;
         self.contexts += other.contexts;
         self.moved += other.moved;
         self.refusals += other.refusals;
@@ -118,7 +121,7 @@ impl fmt::Display for ScheduleFigures {
         write!(
             f,
             "{} schedules: {} events, {} messages, {} crashes, {} disks rolled back or wiped, {} quarantined, \
-             {} rebuilt, {} repairs, {} given up, {} steps with a half-installed one, {} expired keys deleted, {} deltas cut off, {} writes with a context, {} copies moved away, {} refusals",
+             {} rebuilt, {} repairs, {} given up, {} steps with a half-installed one, {} expired keys deleted, {} deltas cut off, {} dropped with their epoch, {} writes with a context, {} copies moved away, {} refusals",
             self.schedules,
             self.events,
             self.messages,
@@ -131,6 +134,7 @@ impl fmt::Display for ScheduleFigures {
             self.installing,
             self.expired,
             self.cut,
+            self.left,
             self.contexts,
             self.moved,
             self.refusals
@@ -322,6 +326,7 @@ impl<D: Disk> Schedule<D> {
             scrub_interval_ms: *[1_000, 86_400_000].choose(&mut rng).expect("not empty"),
             log_keep_bytes: *[0, 300, 32 << 20].choose(&mut rng).expect("not empty"),
             log_bytes_max: *[0, 500, 2_000, 4 << 30].choose(&mut rng).expect("not empty"),
+            log_epoch_bytes_min: 70,
             origins_listed: *[1, 3, 64].choose(&mut rng).expect("not empty"),
             anchor_age_ms: 0,
             expiry_grace_ms: *[0, 86_400_000].choose(&mut rng).expect("not empty"),

@@ -11,7 +11,7 @@ use meridian_core::base::id::{Dot, NodeId, OriginId, ShardId};
 use meridian_core::cluster::coordinator::{Copies, Placement};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Members, Node, Now, Output, Reply, Turn};
-use meridian_core::store::storage::{MemStorage, Space};
+use meridian_core::store::storage::MemStorage;
 use rand::RngExt;
 use std::hash::Hasher;
 
@@ -75,9 +75,7 @@ impl<D: Disk> Schedule<D> {
 
     /// Checks the outputs that are neither replies nor messages.
     fn news(&mut self, machine: usize, rotten: bool, turn: &Turn) -> Result<(), String> {
-        self.figures.cut +=
-            turn.batch.iter().filter(|(space, _, value)| *space == Space::Log && value.is_none()).count()
-                as u64;
+        self.figures.cut += crate::stored_log::deletions(&turn.batch);
         for output in &turn.outputs {
             self.trace(|| format!("n{}: {output:?}", machine + 1));
             match output {
@@ -133,6 +131,7 @@ impl<D: Disk> Schedule<D> {
         let TestMachine { disk, unsynced, .. } = &mut self.machines[machine];
         if self.fault != Some(Fault::SyncSkipped) {
             disk.sync().expect("a healthy disk");
+            self.figures.left += crate::stored_log::drop_old_epochs(disk);
         }
         for outputs in std::mem::take(unsynced) {
             self.deliver_outputs(machine, outputs);

@@ -75,7 +75,11 @@ impl DiskDamage {
 
     /// Returns the shards that have a damaged row now.
     pub(super) fn shards(&self, disk: &MemStorage) -> BTreeSet<ShardId> {
-        self.now(disk).map(|flip| ShardId(u16::from_be_bytes([flip.row[0], flip.row[1]]))).collect()
+        let shard_of = |flip: &FlippedRow| match flip.space {
+            Space::Log => crate::stored_log::name_of(&flip.row).0,
+            _ => ShardId(u16::from_be_bytes([flip.row[0], flip.row[1]])),
+        };
+        self.now(disk).map(shard_of).collect()
     }
 }
 

@@ -61,6 +61,8 @@ pub(super) struct Machine {
     pub(super) has_ticked_full: bool,
     /// True if the next sync fails.
     pub(super) sync_fails: bool,
+    /// True if the log was cut since the disk has last dropped old epochs.
+    has_old_epochs: bool,
     /// True if the process crashes as soon as background work is in progress.
     pub(super) crashes_while_busy: bool,
     pub(super) clock: MachineClock,
@@ -131,6 +133,7 @@ impl Machine {
             told_room: Room::Enough,
             has_ticked_full: false,
             sync_fails: false,
+            has_old_epochs: false,
             crashes_while_busy: false,
             clock: MachineClock::default(),
             wall_ms_highest: 0,
@@ -213,6 +216,7 @@ impl Machine {
             self.sync_fails = true;
         }
         self.disk.write(&turn.batch).expect("a write in memory succeeds");
+        self.has_old_epochs |= crate::stored_log::deletions(&turn.batch) > 0;
         let of = |shard: &ShardId| (*shard, DurableVector::by(self.replica(*shard)));
         let held = turn.changed.iter().map(of).collect();
         let outputs = turn.outputs.iter().filter(|output| !output.is_early()).cloned().collect();
@@ -233,6 +237,10 @@ impl Machine {
     /// Makes the first turns durable. Returns their outputs.
     pub(super) fn synced(&mut self, turns: usize) -> Vec<Output> {
         self.disk.sync_first(turns);
+        // Looking for old epochs after every sync would take too long.
+        if self.disk.unsynced() == 0 && std::mem::take(&mut self.has_old_epochs) {
+            crate::stored_log::drop_old_epochs(&mut self.disk);
+        }
         for (shard, held) in self.unsynced.iter().take(turns).flat_map(|written| &written.held) {
             self.durable[*shard] = held.clone();
         }

@@ -445,6 +445,7 @@ fn draw_config(rng: &mut ChaCha8Rng, bug: Option<Fault>, is_tiny: bool) -> Confi
         scrub_interval_ms: one_of(rng, &[20_000, 60_000, default.scrub_interval_ms]),
         log_keep_bytes: one_of(rng, &[0, 2_000, default.log_keep_bytes]),
         log_bytes_max: one_of(rng, &[500, 5_000, default.log_bytes_max]),
+        log_epoch_bytes_min: 400,
         origins_listed: 4,
         ..config
     }

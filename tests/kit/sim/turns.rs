@@ -13,7 +13,6 @@ use meridian_core::base::hlc::Hlc;
 use meridian_core::base::id::{Dot, OriginId, RequestId, ShardId};
 use meridian_core::message::Message;
 use meridian_core::node::{Input, Output, Reply, Turn};
-use meridian_core::store::storage::Space;
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -375,9 +374,7 @@ impl Simulation {
         turn: &Turn,
         damaged_shards: &BTreeSet<ShardId>,
     ) -> Result<(), String> {
-        let is_cut =
-            |(space, _, value): &(Space, &[u8], Option<&[u8]>)| *space == Space::Log && value.is_none();
-        self.figures.cut += turn.batch.iter().filter(is_cut).count() as u64;
+        self.figures.cut += crate::stored_log::deletions(&turn.batch);
         for output in &turn.outputs {
             self.trace(|_| format!("n{}: {output:.300?}", at + 1));
             if self.options.queues {

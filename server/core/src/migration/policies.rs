@@ -13,7 +13,7 @@ use crate::causal::delta::{self, Change, Delta, Effect};
 use crate::causal::version_vector::VersionVector;
 use crate::node::Config;
 use crate::replica::{Draft, Replica, ReplicaConfig, StoredReplica};
-use crate::store::rows::{self, Origins, RowContent};
+use crate::store::rows::{self, LogEpoch, Origins, RowContent};
 use crate::store::storage::{Batch, Read, Space, StorageError};
 use crate::types::register;
 use alloc::collections::BTreeMap;
@@ -41,7 +41,7 @@ pub(super) fn move_to_system_shard(
         let deps = VersionVector::default();
         let delta = Delta::new(dot, deps, hlc, alloc::vec![change]);
         assert!(delta.is_valid(), "invalid delta: {delta:?}");
-        replica.apply(&mut Draft { disk, batch, origins: &mut origins }, &delta)?;
+        replica.apply(&mut Draft { disk, batch, origins: &mut origins }, &delta, LogEpoch::NONE)?;
     }
     Ok(())
 }

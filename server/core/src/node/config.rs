@@ -103,6 +103,8 @@ pub struct Config {
     /// Maximum size of the logs, in bytes over all shards. Beyond it the oldest deltas are cut off,
     /// whoever lacks them.
     pub log_bytes_max: u64,
+    /// Minimum size of an epoch of the log, in bytes. The disk drops old deltas by whole epochs.
+    pub log_epoch_bytes_min: u64,
     /// Time between two erasures of the history that is older than this, in
     /// milliseconds; `None` if only sizes limit the history.
     pub erase_step_ms: Option<u64>,
@@ -162,6 +164,7 @@ impl Default for Config {
             scrub_interval_ms: 24 * 60 * 60 * 1_000,
             log_keep_bytes: 1 << 30,
             log_bytes_max: 4 << 30,
+            log_epoch_bytes_min: 64 << 20,
             erase_step_ms: None,
             strong: StrongLimits::default(),
             planted: Planted::default(),

@@ -81,6 +81,7 @@ use rights::order::{OpenOrder, OrderEnd};
 use rights::settling::Settling;
 pub use seam::{Figures, Gauges, Input, Now, OpenError, Output, Turn};
 use shard::{JobQueue, Shards};
+use upkeep::log_epoch::OpenEpoch;
 
 /// One running node.
 #[derive(Clone, Debug)]
@@ -125,6 +126,9 @@ pub struct Node {
     stepped_ms: u64,
     repairs: Repairs,
     sources: Sources,
+    log_epoch: OpenEpoch,
+    /// The bytes of the logs after the last step of work, if more was to be cut then.
+    long_log_bytes: Option<u64>,
     /// Number of deltas cut off the logs since the start.
     deltas_cut: u64,
     /// Number of shards that were due for a scrub since the clock's beginning, at the last tick.
@@ -205,6 +209,8 @@ impl Node {
             stepped_ms: 0,
             repairs: Repairs::default(),
             sources: Sources::new(origin),
+            log_epoch: OpenEpoch::load(disk)?,
+            long_log_bytes: None,
             deltas_cut: 0,
             scrubs_due: None,
             erasures_due: None,
@@ -216,6 +222,7 @@ impl Node {
         node.use_map();
         node.readiness = Readiness::new(&node.config, node.membership.data_nodes().next().is_some());
         node.versions.begin(node.membership.map());
+        node.log_epoch.advance(&mut node.turn.batch, node.versions.own(), &node.config);
         Ok(node)
     }
 
@@ -362,6 +369,7 @@ impl Node {
         self.end_turn_of_waits();
         self.homes.end_turn(&self.membership, &mut self.turn, self.config.planted);
         self.end_channels();
+        self.log_epoch.advance(&mut self.turn.batch, self.versions.own(), &self.config);
         self.settling.write(&mut self.turn.batch, self.applied > 0);
         if self.applied != self.applied_written {
             self.membership.write_strangers(&mut self.turn.batch);
@@ -473,7 +481,7 @@ impl Node {
             self.key_window.take_key(request.key);
         }
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        self.shards[shard].replica.apply(&mut draft, delta)?;
+        self.shards[shard].replica.apply(&mut draft, delta, self.log_epoch.number)?;
         self.applied = self.applied.wrapping_add(1);
         Ok(())
     }

@@ -15,6 +15,7 @@ use crate::message::Message;
 use crate::node::{Output, Turn};
 use crate::repair::parking::Parking;
 use crate::replica::{Replica, ReplicaStatus};
+use crate::store::rows::LogEpoch;
 use crate::store::storage::Batch;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,8 @@ pub(crate) struct Shard {
     /// The stamp of the oldest delta that could be cut off when the log was last cut, in
     /// milliseconds since 1970; 0 before that.
     pub(crate) log_oldest_ms: u64,
+    /// The oldest epoch with a segment of the log, or an earlier one.
+    pub(crate) log_oldest_epoch: LogEpoch,
     /// The stamp up to which all deltas are being cut off, in milliseconds since 1970.
     pub(crate) erases_to_ms: Option<u64>,
     pub(crate) backlog: Backlog,
@@ -101,6 +104,7 @@ impl Shard {
             retained_tried_at: None,
             is_log_long: false,
             log_oldest_ms: 0,
+            log_oldest_epoch: LogEpoch::NONE,
             erases_to_ms: None,
             backlog: Backlog::default(),
             changed: u64::from(has_state),

@@ -5,13 +5,14 @@
 //! - No error of the disk ends the salvage: it continues with the next readable row.
 //! - Deltas are given in causal order, so that a node can apply them at once. Deltas that depend on
 //!   unreadable ones come last.
-//! - One delta is in memory at a time, and the names of all origins.
+//! - The index of the segments may be damaged too, so scans of the log find the epochs as well.
+//! - One delta is in memory at a time, and the names of all origins and segments.
 
 use crate::base::id::{Dot, OriginId, Seq, ShardId};
 use crate::base::placement_name::PlacementName;
 use crate::causal::delta::Delta;
 use crate::causal::version_vector::VersionVector;
-use crate::store::rows;
+use crate::store::rows::{self, LogEpoch};
 use crate::store::storage::{Read, Space, StorageError};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -22,6 +23,9 @@ use core::ops::ControlFlow;
 /// half.
 type LogPosition = u128;
 
+/// Number of epochs in a row with an unreadable beginning after which the search for more ends.
+const UNREADABLE_EPOCHS_MAX: u32 = 64;
+
 /// An overview of the log of a damaged database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
@@ -29,6 +33,10 @@ pub struct Survey {
     ends: BTreeMap<ShardId, BTreeMap<OriginId, Seq>>,
     /// The origins that may have deltas.
     origins: BTreeSet<OriginId>,
+    /// The epochs that may have rows.
+    epochs: BTreeSet<LogEpoch>,
+    /// The first known delta of each origin in each epoch.
+    firsts: BTreeMap<(ShardId, OriginId), BTreeMap<LogEpoch, Seq>>,
     /// The last deltas that had been cut off the logs; `None` if that cannot be read.
     low: Option<BTreeMap<(ShardId, OriginId), Seq>>,
     /// Number of readable deltas.
@@ -52,7 +60,12 @@ impl Survey {
     /// Starts a survey with the origins in the database's table. In a damaged part of the log,
     /// their rows can only be found by name.
     pub fn begin(disk: &dyn Read) -> Survey {
-        let mut survey = Survey::default();
+        let mut survey = Survey { epochs: epochs(disk), ..Survey::default() };
+        // Scans find the segments after an error.
+        let _damaged = rows::scan_segments(disk, &[], &[], &mut |segment| {
+            survey.note_epoch(segment.shard, segment.epoch, segment.first);
+            ControlFlow::Continue(())
+        });
         // A damaged row only adds an origin without deltas, and the log has most of the origins
         // after an error.
         let _damaged = rows::scan_origins_unchecked(disk, &mut |origin| {
@@ -84,15 +97,23 @@ impl Survey {
             ControlFlow::Continue(())
         });
         self.stretches += u64::from(retained.is_err());
+        for epoch in self.epochs.clone() {
+            self.look_at_epoch(disk, shard, epoch);
+        }
+    }
+
+    fn look_at_epoch(&mut self, disk: &dyn Read, shard: ShardId, epoch: LogEpoch) {
+        let prefix = &epoch.row(&shard.0.to_be_bytes());
         let mut next = Some(0);
         while let Some(from) = next {
             let mut last = None;
-            let scanned = scan(disk, shard, from, &mut |position, is_whole| {
+            let scanned = scan(disk, prefix, from, &mut |position, is_whole| {
                 last = Some(position);
                 // A damaged name may hold any sequence, and looking for all deltas up to it could
                 // take forever.
                 if is_whole() {
                     self.count(shard, dot_at(position));
+                    self.note_epoch(shard, epoch, dot_at(position));
                 }
                 ControlFlow::Continue(())
             });
@@ -100,7 +121,7 @@ impl Survey {
                 return;
             }
             self.stretches += 1;
-            next = last.unwrap_or(from).checked_add(1).and_then(|after| first_readable(disk, shard, after));
+            next = last.unwrap_or(from).checked_add(1).and_then(|after| first_readable(disk, prefix, after));
         }
     }
 
@@ -114,6 +135,11 @@ impl Survey {
         self.origins.insert(dot.origin);
         let end = self.ends.entry(shard).or_default().entry(dot.origin).or_default();
         *end = dot.seq.max(*end);
+    }
+
+    fn note_epoch(&mut self, shard: ShardId, epoch: LogEpoch, dot: Dot) {
+        let first = self.firsts.entry((shard, dot.origin)).or_default().entry(epoch).or_insert(dot.seq);
+        *first = dot.seq.min(*first);
     }
 
     /// Returns the number of unreadable deltas: all that the database ever applied, without those
@@ -142,7 +168,7 @@ impl Survey {
         loop {
             let before = found.given;
             for origin in &self.origins {
-                while let Some(delta) = read(disk, shard, next_of(&found.vector, *origin))
+                while let Some(delta) = self.read(disk, shard, next_of(&found.vector, *origin))
                     && found.vector.includes(&delta.deps)
                 {
                     found.vector.raise(delta.dot);
@@ -157,7 +183,7 @@ impl Survey {
         // A peer may have the deltas on which these depend.
         for (origin, end) in self.ends.get(&shard).into_iter().flatten() {
             for seq in next_of(&found.vector, *origin).seq..=*end {
-                if let Some(delta) = read(disk, shard, Dot::new(*origin, seq)) {
+                if let Some(delta) = self.read(disk, shard, Dot::new(*origin, seq)) {
                     found.waiting += 1;
                     give(delta)?;
                 }
@@ -165,20 +191,75 @@ impl Survey {
         }
         ControlFlow::Continue(found)
     }
+
+    /// Reads a delta from the log, or from the retained deltas; `None` if it is unreadable.
+    fn read(&self, disk: &dyn Read, shard: ShardId, dot: Dot) -> Option<Delta> {
+        let firsts = self.firsts.get(&(shard, dot.origin)).into_iter().flatten();
+        let likely = firsts.clone().rfind(|(_, first)| **first <= dot.seq);
+        let likely = likely.map_or(LogEpoch::NONE, |(epoch, _)| *epoch);
+        // A scan may have missed the first rows of the next segment.
+        let next = firsts.map(|(epoch, _)| *epoch).find(|epoch| *epoch > likely);
+        let read_in = |epoch| rows::get_delta_in(disk, shard, epoch, dot).ok().flatten();
+        let logged = read_in(likely).or_else(|| next.and_then(read_in));
+        logged.or_else(|| rows::get_retained(disk, shard, dot).ok().flatten())
+    }
 }
 
 /// Returns the placements of which the log may have deltas. The map may have lost them.
 pub fn placements(disk: &dyn Read) -> Vec<PlacementName> {
-    let may_have_deltas = |name: &PlacementName| {
-        let mut first = None;
-        let from = ShardId::at(Some(*name), 0).0.to_be_bytes();
-        let scanned = disk.scan(Space::Log, &[], &from, &mut |row, _| {
-            first = row.first_chunk().and_then(|shard| ShardId(u16::from_be_bytes(*shard)).placement());
-            Ok(ControlFlow::Break(()))
-        });
-        scanned.is_err() || first == Some(*name)
+    let may_have_deltas = |name: PlacementName, epoch: LogEpoch| {
+        let from = epoch.row(&ShardId::at(Some(name), 0).0.to_be_bytes());
+        let Ok(first) = first_row(disk, &epoch.row(&[]), &from) else { return true };
+        let shard = first.as_ref().and_then(|row| LogEpoch::split(row).1.first_chunk());
+        shard.is_some_and(|shard| ShardId(u16::from_be_bytes(*shard)).placement() == Some(name))
     };
-    PlacementName::all().filter(may_have_deltas).collect()
+    let epochs = epochs(disk);
+    PlacementName::all().filter(|name| epochs.iter().any(|epoch| may_have_deltas(*name, *epoch))).collect()
+}
+
+/// Returns the epochs that may have rows: those that the index names, and those that scans find.
+fn epochs(disk: &dyn Read) -> BTreeSet<LogEpoch> {
+    let mut epochs = BTreeSet::from([LogEpoch::NONE]);
+    let indexed = rows::scan_segments(disk, &[], &[], &mut |segment| {
+        epochs.insert(segment.epoch);
+        ControlFlow::Continue(())
+    });
+    let mut last = LogEpoch::NONE;
+    let mut unreadable = 0;
+    while unreadable < UNREADABLE_EPOCHS_MAX && last.after(1) > last {
+        let first = first_row(disk, &[], &last.after(1).row(&[]));
+        // Empty epochs fail at the damage of a later one, so only the last of them surely has rows.
+        if first.is_ok() && unreadable > 0 {
+            epochs.insert(last);
+        }
+        match first {
+            Ok(None) => break,
+            Ok(Some(row)) => {
+                last = LogEpoch::split(&row).0.max(last.after(1));
+                unreadable = 0;
+                epochs.insert(last);
+            }
+            Err(_) => {
+                last = last.after(1);
+                unreadable += 1;
+                // Without the index, any epoch that cannot be read may have rows.
+                if indexed.is_err() {
+                    epochs.insert(last);
+                }
+            }
+        }
+    }
+    epochs
+}
+
+/// Returns the key of the first log row with a prefix, from a key on.
+fn first_row(disk: &dyn Read, prefix: &[u8], from: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    let mut first = None;
+    disk.scan(Space::Log, prefix, from, &mut |row, _| {
+        first = Some(row.to_vec());
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(first)
 }
 
 /// Returns the region in which the rows of placements were written, if that can be read.
@@ -190,23 +271,17 @@ fn next_of(vector: &VersionVector, origin: OriginId) -> Dot {
     Dot::new(origin, vector.at(origin).saturating_add(1))
 }
 
-/// Reads a delta from the log, or from the retained deltas; `None` if it is unreadable.
-fn read(disk: &dyn Read, shard: ShardId, dot: Dot) -> Option<Delta> {
-    let logged = rows::get_delta(disk, shard, dot).ok().flatten();
-    logged.or_else(|| rows::get_retained(disk, shard, dot).ok().flatten())
-}
-
 /// Finds the first readable row from a position on, after the unreadable stretch there. Returns
 /// `None` if there is none.
 ///
 /// The steps double until a read succeeds. Then a binary search goes back to the end of the damage.
 /// It may skip a few rows between two unreadable stretches.
-fn first_readable(disk: &dyn Read, shard: ShardId, from: LogPosition) -> Option<LogPosition> {
+fn first_readable(disk: &dyn Read, prefix: &[u8], from: LogPosition) -> Option<LogPosition> {
     let mut bad = None;
     let mut step = 1;
     let mut at = from;
     let mut good = loop {
-        match first(disk, shard, at) {
+        match first(disk, prefix, at) {
             Ok(found) => break (at, found),
             Err(_) if at == LogPosition::MAX => return None,
             Err(_) => {
@@ -220,7 +295,7 @@ fn first_readable(disk: &dyn Read, shard: ShardId, from: LogPosition) -> Option<
         && good.0 - low > 1
     {
         let middle = low + (good.0 - low) / 2;
-        match first(disk, shard, middle) {
+        match first(disk, prefix, middle) {
             Ok(found) => good = (middle, found),
             Err(_) => bad = Some(middle),
         }
@@ -229,9 +304,9 @@ fn first_readable(disk: &dyn Read, shard: ShardId, from: LogPosition) -> Option<
 }
 
 /// Returns the position of the first row from a position on.
-fn first(disk: &dyn Read, shard: ShardId, from: LogPosition) -> Result<Option<LogPosition>, StorageError> {
+fn first(disk: &dyn Read, prefix: &[u8], from: LogPosition) -> Result<Option<LogPosition>, StorageError> {
     let mut first = None;
-    scan(disk, shard, from, &mut |position, _| {
+    scan(disk, prefix, from, &mut |position, _| {
         first = Some(position);
         ControlFlow::Break(())
     })?;
@@ -241,11 +316,11 @@ fn first(disk: &dyn Read, shard: ShardId, from: LogPosition) -> Result<Option<Lo
 /// Called with the position of a row, and a check of its name and value.
 type VisitRow<'a> = &'a mut dyn FnMut(LogPosition, &dyn Fn() -> bool) -> ControlFlow<()>;
 
-/// Visits the rows of a shard's log from a position on. Rows with a malformed name are skipped.
-fn scan(disk: &dyn Read, shard: ShardId, from: LogPosition, visit: VisitRow<'_>) -> Result<(), StorageError> {
-    let prefix = shard.0.to_be_bytes();
-    let from: Vec<u8> = prefix.into_iter().chain(from.to_be_bytes()).collect();
-    disk.scan(Space::Log, &prefix, &from, &mut |row, value| {
+/// Visits the rows with the prefix of a shard in an epoch, from a position on. Rows with a
+/// malformed name are skipped.
+fn scan(disk: &dyn Read, prefix: &[u8], from: LogPosition, visit: VisitRow<'_>) -> Result<(), StorageError> {
+    let from = [prefix, &from.to_be_bytes()].concat();
+    disk.scan(Space::Log, prefix, &from, &mut |row, value| {
         let position = row.get(prefix.len()..).and_then(|position| position.try_into().ok());
         let Some(position) = position else { return Ok(ControlFlow::Continue(())) };
         let is_whole = || rows::is_whole(Space::Log, row, value);
@@ -258,266 +333,4 @@ fn dot_at(position: LogPosition) -> Dot {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::codec::Encode as _;
-    use crate::base::hlc::Hlc;
-    use crate::base::name::{Bucket, Key};
-    use crate::base::path::Path;
-    use crate::causal::delta::{Change, Effect};
-    use crate::store::merkle::{CountProgress, Seed};
-    use crate::store::rows::Tally;
-    use crate::store::storage::{Batch, MemStorage, Storage, Visit};
-    use alloc::vec;
-    use proptest::prelude::*;
-
-    const SHARD: ShardId = ShardId(3);
-
-    /// A disk with ranges of rows that neither a read nor a scan can pass.
-    struct BadBlocks {
-        disk: MemStorage,
-        bad: Vec<(LogPosition, LogPosition)>,
-    }
-
-    fn broken() -> StorageError {
-        StorageError::Io("a bad block".into())
-    }
-
-    impl BadBlocks {
-        fn is_bad(&self, row: &[u8]) -> bool {
-            let position = row.get(2..).and_then(|row| row.try_into().ok()).map(LogPosition::from_be_bytes);
-            position.is_some_and(|at| self.bad.iter().any(|(first, last)| (*first..=*last).contains(&at)))
-        }
-    }
-
-    impl Read for BadBlocks {
-        fn look(
-            &self,
-            space: Space,
-            key: &[u8],
-            look: crate::store::storage::Look<'_>,
-        ) -> Result<(), StorageError> {
-            if self.is_bad(key) { Err(broken()) } else { self.disk.look(space, key, look) }
-        }
-
-        fn scan(
-            &self,
-            space: Space,
-            prefix: &[u8],
-            from: &[u8],
-            visit: Visit<'_>,
-        ) -> Result<(), StorageError> {
-            if space == Space::Log && self.is_bad(from) {
-                return Err(broken());
-            }
-            self.disk.scan(space, prefix, from, &mut |key, value| {
-                if self.is_bad(key) { Err(broken()) } else { visit(key, value) }
-            })
-        }
-
-        fn scan_back(
-            &self,
-            space: Space,
-            prefix: &[u8],
-            before: Option<&[u8]>,
-            visit: Visit<'_>,
-        ) -> Result<(), StorageError> {
-            self.disk.scan_back(space, prefix, before, &mut |key, value| {
-                if self.is_bad(key) { Err(broken()) } else { visit(key, value) }
-            })
-        }
-    }
-
-    fn position(origin: u64, seq: u64) -> LogPosition {
-        (LogPosition::from(origin) << 64) + LogPosition::from(seq)
-    }
-
-    fn delta(origin: u64, seq: Seq, deps: &[(u64, Seq)]) -> Delta {
-        let change = Change {
-            bucket: Bucket::new("b").unwrap(),
-            key: Key::new(b"k").unwrap(),
-            effects: vec![(Path::default(), Effect::Clear { seen: None })],
-            generation: Default::default(),
-        };
-        let deps = deps.iter().map(|(origin, seq)| Dot::new(OriginId(*origin), *seq)).collect();
-        Delta::new(Dot::new(OriginId(origin), seq), deps, Hlc(seq), vec![change])
-    }
-
-    fn disk_with(deltas: &[Delta], bad: &[(LogPosition, LogPosition)]) -> BadBlocks {
-        let mut disk = MemStorage::default();
-        let mut batch = Batch::default();
-        let mut tally = Tally::new(Seed(0), CountProgress::All, None);
-        for delta in deltas {
-            rows::put_delta(&mut batch, &mut tally, SHARD, delta);
-        }
-        rows::put_applied(&mut batch, deltas.len() as u64);
-        disk.write(&batch).unwrap();
-        BadBlocks { disk, bad: bad.to_vec() }
-    }
-
-    /// Salvages a disk. Returns the survey, the given deltas in order, and the result.
-    fn salvage(disk: &BadBlocks, have: &[(u64, Seq)]) -> (Survey, Vec<(u64, Seq)>, Salvaged) {
-        let have = have.iter().map(|(origin, seq)| Dot::new(OriginId(*origin), *seq)).collect();
-        let mut survey = Survey::begin(disk);
-        for shard in 0..5 {
-            survey.look(disk, ShardId(shard));
-        }
-        let mut given = Vec::new();
-        let done = survey.give(disk, SHARD, &have, &mut |delta| {
-            given.push((delta.dot.origin.0, delta.dot.seq));
-            ControlFlow::Continue(())
-        });
-        let ControlFlow::Continue(salvaged) = done else { panic!("nobody has broken off") };
-        (survey, given, salvaged)
-    }
-
-    #[test]
-    fn what_the_node_lacks_is_given_in_an_order_in_which_it_can_be_applied() {
-        let deltas = [delta(1, 1, &[]), delta(1, 2, &[(2, 2)]), delta(2, 1, &[]), delta(2, 2, &[(1, 1)])];
-        let disk = disk_with(&deltas, &[]);
-        let (survey, given, salvaged) = salvage(&disk, &[(2, 1)]);
-        assert_eq!(given, [(1, 1), (2, 2), (1, 2)]);
-        assert_eq!((salvaged.given, salvaged.waiting), (3, 0));
-        assert_eq!(
-            salvaged.vector,
-            [Dot::new(OriginId(1), 2), Dot::new(OriginId(2), 2)].into_iter().collect()
-        );
-        assert_eq!((survey.readable, survey.unreadable(&disk)), (4, 0));
-    }
-
-    #[test]
-    fn damage_is_read_on_behind_and_counted() {
-        let mut deltas: Vec<Delta> = (1..=9).map(|seq| delta(5, seq, &[])).collect();
-        deltas.extend((1..=3).map(|seq| delta(u64::MAX, seq, &[])));
-        // From within one origin's log into another's.
-        let disk =
-            disk_with(&deltas, &[(position(5, 3), position(5, 4)), (position(5, 8), position(u64::MAX, 1))]);
-        let (survey, given, salvaged) = salvage(&disk, &[(5, 2)]);
-        assert_eq!((survey.readable, survey.stretches, survey.unreadable(&disk)), (7, 2, 5));
-        assert_eq!(given, [(5, 5), (5, 6), (5, 7), (u64::MAX, 2), (u64::MAX, 3)]);
-        assert_eq!((salvaged.given, salvaged.waiting), (0, 5));
-        // With what a peer had, they wait no longer.
-        let (_, given, salvaged) = salvage(&disk, &[(5, 4), (u64::MAX, 1)]);
-        assert_eq!(given, [(5, 5), (5, 6), (5, 7), (u64::MAX, 2), (u64::MAX, 3)]);
-        assert_eq!((salvaged.given, salvaged.waiting), (5, 0));
-    }
-
-    #[test]
-    fn what_had_been_cut_off_is_not_missed_and_what_was_held_is_given() {
-        let mut disk = disk_with(&[delta(1, 3, &[]), delta(1, 4, &[])], &[]);
-        let mut batch = Batch::default();
-        rows::put_log_range(
-            &mut batch,
-            SHARD,
-            OriginId(1),
-            rows::LogRange { low: 2, reached: 4, ..Default::default() },
-        );
-        rows::put_applied(&mut batch, 4);
-        rows::put_retained(&mut batch, SHARD, &delta(2, 1, &[(1, 3)]));
-        disk.disk.write(&batch).unwrap();
-        let (survey, given, salvaged) = salvage(&disk, &[(1, 2)]);
-        assert_eq!((survey.readable, survey.unreadable(&disk)), (2, 0));
-        assert_eq!(given, [(1, 3), (1, 4), (2, 1)]);
-        assert_eq!((salvaged.given, salvaged.waiting), (3, 0));
-    }
-
-    #[test]
-    fn a_name_that_is_damaged_is_not_followed() {
-        // Two bits of a name are flipped: as many deltas as it says would take for ever to look
-        // for.
-        let mut disk = disk_with(&[delta(1, 1, &[]), delta(2, 1, &[])], &[]);
-        let mut batch = Batch::default();
-        for (space, row) in [
-            (Space::Log, [&[0, 3][..], &[0, 0, 0, 0, 0, 0, 0, 2], &[0xff; 8]].concat()),
-            (Space::Stage, [&[0, 3, 2][..], &[0, 0, 0, 0, 0, 0, 0, 2], &[0xff; 8]].concat()),
-        ] {
-            batch.put(space, row, delta(2, 2, &[]).to_bytes());
-        }
-        disk.disk.write(&batch).unwrap();
-        let (survey, given, salvaged) = salvage(&disk, &[]);
-        assert_eq!((given, salvaged.given, survey.readable), (vec![(1, 1), (2, 1)], 2, 2));
-    }
-
-    #[test]
-    fn a_disk_that_reads_nothing_gives_nothing_and_ends() {
-        let disk = disk_with(&[delta(1, 1, &[])], &[(0, LogPosition::MAX)]);
-        let (survey, given, _) = salvage(&disk, &[]);
-        assert_eq!((survey.readable, survey.stretches, given.len()), (0, 5, 0));
-        assert_eq!(survey.unreadable(&disk), 5, "each shard's, as nothing says more");
-    }
-
-    /// Writes origins into the database's table, as a replica does with the first delta of each.
-    fn name_origins(disk: &mut BadBlocks, named: impl Iterator<Item = OriginId>) {
-        let mut batch = Batch::default();
-        let mut origins = rows::Origins::default();
-        for origin in named {
-            origins.number(&mut batch, origin);
-        }
-        disk.disk.write(&batch).unwrap();
-    }
-
-    #[test]
-    fn what_stands_between_two_stretches_of_damage_is_found_by_its_origins_name() {
-        // A leap from the first stretch ends behind the second, and the way back leads to the
-        // second's end.
-        let deltas = [delta(0, 1, &[]), delta(2, 1, &[]), delta(3, 1, &[])];
-        let mut disk =
-            disk_with(&deltas, &[(position(2, 1), position(2, 2)), (position(3, 2), position(3, 2))]);
-        assert_eq!(salvage(&disk, &[]).1, [(0, 1)], "nothing names the last");
-        name_origins(&mut disk, deltas.iter().map(|delta| delta.dot.origin));
-        assert_eq!(salvage(&disk, &[]).1, [(0, 1), (3, 1)]);
-    }
-
-    #[test]
-    fn an_origin_that_only_the_table_names_is_found() {
-        let mut disk = disk_with(&[delta(7, 1, &[])], &[]);
-        name_origins(&mut disk, [OriginId(7)].into_iter());
-        // Scans do not come as far, a read of the row does.
-        disk.bad = vec![(0, position(7, 0)), (position(7, 2), LogPosition::MAX)];
-        let (_, given, _) = salvage(&disk, &[]);
-        assert_eq!(given, [(7, 1)]);
-    }
-
-    proptest! {
-        #[test]
-        fn all_that_can_be_applied_is_given_once_and_in_order(
-            seen in proptest::collection::vec((0..4u64, any::<bool>()), 1..40),
-            bad in proptest::collection::vec((0..4u64, 1..12u64, 0..4u64), 0..4),
-        ) {
-            // Authors that have seen everything before, or nothing of others.
-            let mut deltas = Vec::new();
-            let mut vector = VersionVector::default();
-            for (origin, sees) in seen {
-                let deps: Vec<(u64, Seq)> = vector.without(OriginId(origin)).iter().filter(|_| sees)
-                    .map(|dot| (dot.origin.0, dot.seq)).collect();
-                let next = next_of(&vector, OriginId(origin));
-                vector.raise(next);
-                deltas.push(delta(origin, next.seq, &deps));
-            }
-            let bad: Vec<(LogPosition, LogPosition)> =
-                bad.iter().map(|(origin, seq, more)| (position(*origin, *seq), position(*origin, seq + more))).collect();
-            let mut disk = disk_with(&deltas, &bad);
-            name_origins(&mut disk, vector.iter().map(|dot| dot.origin));
-            let (_, given, salvaged) = salvage(&disk, &[]);
-            let mut expected = VersionVector::default();
-            for delta in &deltas {
-                let row = rows::get_delta(&disk, SHARD, delta.dot);
-                if row.is_ok() && next_of(&expected, delta.dot.origin) == delta.dot
-                    && expected.includes(&delta.deps) {
-                    expected.raise(delta.dot);
-                }
-            }
-            prop_assert_eq!(&salvaged.vector, &expected);
-            let mut applied = VersionVector::default();
-            for (origin, seq) in &given[..salvaged.given as usize] {
-                let dot = Dot::new(OriginId(*origin), *seq);
-                let delta = deltas.iter().find(|delta| delta.dot == dot).unwrap();
-                prop_assert!(applied.includes(&delta.deps));
-                prop_assert!(applied.advance(dot).is_ok());
-            }
-            prop_assert_eq!(applied, expected);
-            let unique: BTreeSet<_> = given.iter().collect();
-            prop_assert_eq!(unique.len(), given.len());
-        }
-    }
-}
+mod tests;

@@ -12,7 +12,7 @@ use crate::causal::cell::{Cell, RunningTotal, Sibling, Slot, SlotId, SlotSeen, S
 use crate::causal::context::Seen;
 use crate::causal::delta::{Change, Delta, Effect, SlotEnd};
 use crate::store::range_tombstones::{self, RangeTombstone, TombstoneScope};
-use crate::store::rows::{self, HeadRow, KeyRef, Narrowed, OldCell, RowContent};
+use crate::store::rows::{self, HeadRow, KeyRef, LogEpoch, Narrowed, OldCell, RowContent};
 use crate::store::storage::{Overlay, Read, Space, StorageError};
 use crate::types::{self};
 use alloc::collections::BTreeSet;
@@ -21,7 +21,8 @@ use core::ops::{ControlFlow, Range};
 
 impl Replica {
     /// Applies a delta that [`super::write::prepare`] has made, or that is [`super::Gate::Ready`].
-    /// Cells, log, version vector and Merkle tree change together.
+    /// Cells, log, version vector and Merkle tree change together. `epoch` is the one in which the
+    /// node writes its log.
     ///
     /// # Errors
     /// Returns [`StorageError`]. Nothing has changed then.
@@ -29,7 +30,12 @@ impl Replica {
     /// # Panics
     /// Panics if the delta is not the next one of its origin, or if the replica is out of service.
     /// The caller checks both first.
-    pub fn apply(&mut self, draft: &mut Draft<'_>, delta: &Delta) -> Result<(), StorageError> {
+    pub fn apply(
+        &mut self,
+        draft: &mut Draft<'_>,
+        delta: &Delta,
+        epoch: LogEpoch,
+    ) -> Result<(), StorageError> {
         let is_open = matches!(self.status, ReplicaStatus::InService | ReplicaStatus::Filling(_));
         assert!(is_open, "{:?} cannot apply {:?}: it is {:?}", self.shard, delta.dot, self.status);
         let mut tally = self.tally();
@@ -38,8 +44,11 @@ impl Replica {
         let mut wipes = self.range_tombstones.wipes.clone();
         draft.atomically(|draft| {
             anchor.iter().for_each(|anchor| rows::put_anchor(draft.batch, self.shard, anchor));
-            self.change_rows(&mut self.edit(draft, &mut tally, &mut wipes), &mut tombstones, delta)
+            self.change_rows(&mut self.edit(draft, &mut tally, &mut wipes), &mut tombstones, delta)?;
+            self.append(draft.batch, &mut tally, epoch, delta);
+            Ok(())
         })?;
+        self.open_segments.add(delta.dot.origin, epoch);
         self.save_before(&tally, anchor.is_some() || !tombstones.added.is_empty() || delta.wipes());
         self.range_tombstones.wipes = wipes;
         assert!(self.anchors.add(anchor.into_iter().collect()), "{:?} lacks an anchor", self.shard);
@@ -67,9 +76,7 @@ impl Replica {
             self.change_key(edit, tombstones, delta, change)?;
         }
         Receipts { edit, installs: false }.apply(delta)?;
-        edit.count_rows()?;
-        rows::put_delta(edit.draft.batch, edit.tally, self.shard, delta);
-        Ok(())
+        edit.count_rows()
     }
 
     fn change_key(

@@ -19,11 +19,14 @@ use crate::base::id::{Dot, OriginId, ShardId};
 use crate::causal::delta::Delta;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{ORIGINS_MAX, VersionVector};
-use crate::store::rows::{self, LogRange};
+use crate::store::rows::{self, LogEntry, LogEpoch, LogRange};
 use crate::store::storage::{Overlay, Read, Space, StorageError};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
+
+/// Bytes of one origin's log that [`cut`] reads at once.
+const READ_AHEAD_BYTES: u64 = 16 << 10;
 
 /// The beginnings and ends of the logs of a shard's origins.
 pub(crate) struct LogRanges {
@@ -64,8 +67,9 @@ pub(crate) fn log_ranges(
         let LogRange { low: noted_low, reached, is_seen } = noted.get(&origin).copied().unwrap_or_default();
         let cut = noted_low.max(anchored.at(origin));
         let first = firsts.get(&origin).copied();
-        if first.is_some_and(|first| first > cut + 1) {
-            return Err(hole(Dot::new(origin, cut + 1)));
+        let next = Dot::new(origin, cut + 1);
+        if first.is_some_and(|first| first > cut) && !rows::has_delta(disk, shard, next)? {
+            return Err(hole(next));
         }
         let known = Dot::new(origin, reached.max(cut));
         if known.seq > cut && !rows::has_delta(disk, shard, known)? {
@@ -184,21 +188,20 @@ pub fn missing(
     let mut found = Missing::default();
     let mut reached = have.clone();
     let mut bytes = 0;
-    // The dependencies at which the last scan of each origin has ended. Until they are met, another
-    // scan finds nothing, and each start of a node adds an origin.
-    let mut awaited = alloc::vec![VersionVector::default(); wanted.len()];
+    // The delta at which the last scan of each origin has ended, with its epoch. Until its
+    // dependencies are met, another scan finds nothing, and each start of a node adds an origin.
+    let mut waiting: Vec<Option<(Delta, LogEpoch)>> = alloc::vec![None; wanted.len()];
     loop {
         let before = found.deltas.len();
-        for (last, awaited) in wanted.iter().zip(&mut awaited) {
-            let mut must_wait = false;
+        for (last, waiting) in wanted.iter().zip(&mut waiting) {
             let next = Dot::new(last.origin, reached.at(last.origin) + 1);
-            if next.seq > last.seq || !reached.includes(awaited) {
+            let ready = waiting.take_if(|(delta, _)| reached.includes(&delta.deps));
+            if next.seq > last.seq || waiting.is_some() {
                 continue;
             }
-            rows::scan_deltas(disk, shard, next, &mut |delta| {
-                must_wait = !reached.includes(&delta.deps);
-                if must_wait {
-                    *awaited = delta.deps;
+            let mut visit = |delta: Delta, epoch| {
+                if !reached.includes(&delta.deps) {
+                    *waiting = Some((delta, epoch));
                     return ControlFlow::Break(());
                 }
                 bytes += delta.size();
@@ -210,12 +213,19 @@ pub fn missing(
                 reached.raise(delta.dot);
                 found.deltas.push(delta);
                 if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-            })?;
+            };
+            let from = match ready {
+                Some((delta, epoch)) => visit(delta, epoch).is_continue().then_some((epoch, next.seq + 1)),
+                None => Some((rows::epoch_of(disk, shard, next)?, next.seq)),
+            };
+            if let Some((epoch, seq)) = from {
+                rows::scan_deltas_from(disk, shard, epoch, Dot::new(last.origin, seq), &mut visit)?;
+            }
             if found.rest == Rest::More {
                 return Ok(found);
             }
             let reached = reached.at(last.origin);
-            if !must_wait && reached < last.seq {
+            if waiting.is_none() && reached < last.seq {
                 return Err(hole(Dot::new(last.origin, reached + 1)));
             }
         }
@@ -253,6 +263,8 @@ pub(crate) struct Cut<'a> {
     pub(crate) rows_max: usize,
     /// True if all members have these deltas. Then the oldest need not go first.
     pub(crate) acknowledged: bool,
+    /// The epoch before which rows are not deleted, but left for the disk to drop with their epoch.
+    pub(crate) leaves_before: LogEpoch,
 }
 
 impl Cut<'_> {
@@ -261,8 +273,7 @@ impl Cut<'_> {
     }
 }
 
-/// Returns the deltas to cut off, the oldest first by their stamps, each with its size in bytes;
-/// and the new low marks.
+/// Returns the deltas to cut off, the oldest first by their stamps, and the new low marks.
 ///
 /// # Errors
 /// [`StorageError`] when a row is damaged, or the log has a hole.
@@ -271,68 +282,100 @@ pub(crate) fn cut(
     shard: ShardId,
     reach: Reach<'_>,
     cut: Cut<'_>,
-) -> Result<(Vec<(Dot, usize)>, VersionVector), StorageError> {
-    let mut low = reach.low.clone();
-    let first_of = |origin: OriginId, low: &VersionVector| -> Result<Option<Delta>, StorageError> {
-        let next = Dot::new(origin, low.at(origin) + 1);
-        if !cut.upto.covers(next) || !reach.vector.covers(next) {
-            return Ok(None);
-        }
-        let delta = rows::get_delta(&rows, shard, next)?.ok_or_else(|| hole(next))?;
-        Ok(cut.takes(delta.hlc).then_some(delta))
+) -> Result<(Vec<LogEntry>, VersionVector), StorageError> {
+    // Several origins take turns, so each is read only a little ahead.
+    let ahead = Cut { bytes: cut.bytes.min(READ_AHEAD_BYTES), ..cut };
+    let read_from = |first: Dot| {
+        let mut front = VecDeque::new();
+        scan_cut(rows, shard, reach, ahead, first, &mut |entry, hlc| front.push_back((hlc, entry)))?;
+        Ok::<_, StorageError>(front)
     };
-    let mut fronts = Vec::new();
-    // The log has no deltas of other origins.
-    for last in reach.vector.listed() {
-        fronts.extend(first_of(last.origin, &low)?);
-    }
+    let mut fronts = reach.firsts(cut.upto).map(read_from).collect::<Result<Vec<_>, _>>()?;
+    let mut low = reach.low.clone();
     let mut found = Vec::new();
     let mut bytes = 0;
     while found.len() < cut.rows_max && bytes < cut.bytes {
-        let oldest = fronts.iter().enumerate().min_by_key(|(_, delta)| (delta.hlc, delta.dot));
-        let Some((index, _)) = oldest else { break };
-        let delta = fronts.swap_remove(index);
-        let size = delta.size();
-        bytes += rows::log_row_bytes(size) as u64;
-        found.push((delta.dot, size));
-        low.raise(delta.dot);
-        fronts.extend(first_of(delta.dot.origin, &low)?);
+        let filled = fronts.iter_mut().filter(|front| !front.is_empty());
+        let Some(front) = filled.min_by_key(|front| (front[0].0, front[0].1.dot)) else { break };
+        let (_, entry) = front.pop_front().expect("it is not empty");
+        bytes += entry.bytes;
+        found.push(entry);
+        low.raise(entry.dot);
+        if front.is_empty() {
+            *front = read_from(Dot::new(entry.dot.origin, entry.dot.seq + 1))?;
+        }
     }
     Ok((found, low))
 }
 
-/// Returns the deltas to cut off, each with its size in bytes, and the new low marks. The origins
-/// are scanned one after the other, which is faster than [`cut`].
+/// Returns the deltas to cut off, and the new low marks. The origins are scanned one after the
+/// other, which is faster than [`cut`]. Each loses at most one segment, so that all shards leave an
+/// epoch at about the same time.
 ///
 /// # Errors
-/// [`StorageError`] when a row is damaged.
+/// [`StorageError`] when a row is damaged, or the log has a hole.
 pub(crate) fn cut_acknowledged(
     rows: Overlay<'_>,
     shard: ShardId,
     reach: Reach<'_>,
-    cut: Cut<'_>,
-) -> Result<(Vec<(Dot, usize)>, VersionVector), StorageError> {
+    mut cut: Cut<'_>,
+) -> Result<(Vec<LogEntry>, VersionVector), StorageError> {
     let mut low = reach.low.clone();
     let mut found = Vec::new();
-    let mut bytes = 0;
-    for mut next in reach.firsts(cut.upto) {
-        if found.len() >= cut.rows_max || bytes >= cut.bytes {
+    for first in reach.firsts(cut.upto) {
+        if cut.rows_max == 0 || cut.bytes == 0 {
             break;
         }
-        let last = cut.upto.at(next.origin).min(reach.vector.at(next.origin));
-        rows::scan_stamps(&rows, shard, next, &mut |(hlc, size)| {
-            if !cut.takes(hlc) {
-                return ControlFlow::Break(());
-            }
-            bytes += rows::log_row_bytes(size) as u64;
-            found.push((next, size));
-            low.raise(next);
-            next.seq += 1;
-            let is_enough = found.len() >= cut.rows_max || bytes >= cut.bytes || next.seq > last;
-            if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        scan_cut(rows, shard, reach, cut, first, &mut |entry, _| {
+            cut.rows_max -= 1;
+            cut.bytes = cut.bytes.saturating_sub(entry.bytes);
+            found.push(entry);
+            low.raise(entry.dot);
         })?;
     }
     Ok((found, low))
+}
+
+/// Visits the deltas that a cut takes from one segment, beginning at `first`.
+fn scan_cut(
+    rows: Overlay<'_>,
+    shard: ShardId,
+    reach: Reach<'_>,
+    cut: Cut<'_>,
+    first: Dot,
+    visit: &mut dyn FnMut(LogEntry, Hlc),
+) -> Result<(), StorageError> {
+    let last = cut.upto.at(first.origin).min(reach.vector.at(first.origin));
+    if first.seq > last {
+        return Ok(());
+    }
+    let mut is_logged = false;
+    let (mut count, mut bytes) = (0, 0);
+    rows::scan_stamps(&rows, shard, first, &mut |entry, hlc| {
+        is_logged = true;
+        if !cut.takes(hlc) {
+            return ControlFlow::Break(());
+        }
+        visit(entry, hlc);
+        count += 1;
+        bytes += entry.bytes;
+        let is_enough = count >= cut.rows_max || bytes >= cut.bytes || entry.dot.seq == last;
+        if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    if is_logged { Ok(()) } else { Err(hole(first)) }
+}
+
+/// Returns the epoch of the oldest delta in the log.
+///
+/// # Errors
+/// [`StorageError`] when the disk cannot be read.
+pub(crate) fn oldest_epoch(
+    rows: Overlay<'_>,
+    shard: ShardId,
+    reach: Reach<'_>,
+) -> Result<Option<LogEpoch>, StorageError> {
+    let epochs = reach.firsts(reach.vector).map(|first| rows::epoch_of(&rows, shard, first));
+    Ok(epochs.collect::<Result<Vec<_>, _>>()?.into_iter().min())
 }
 
 /// Returns the stamp of the oldest delta in the log that `upto` covers, in milliseconds since 1970.
@@ -351,8 +394,8 @@ pub(crate) fn oldest_ms(
     })
 }
 
-/// Returns up to `rows_max` deltas of an origin's log that lie before its low mark, each with its
-/// size in bytes. A repair leaves them behind.
+/// Returns up to `rows_max` deltas of an origin's log that lie before its low mark. A repair leaves
+/// them behind.
 ///
 /// # Errors
 /// [`StorageError`] when the disk cannot be read.
@@ -361,14 +404,14 @@ pub(crate) fn garbage(
     shard: ShardId,
     low: Dot,
     rows_max: usize,
-) -> Result<Vec<(Dot, usize)>, StorageError> {
+) -> Result<Vec<LogEntry>, StorageError> {
     let mut found = Vec::new();
-    rows::scan_log(&rows, shard, Dot::new(low.origin, 0), &mut |dot, bytes| {
-        if dot.seq > low.seq || found.len() >= rows_max {
-            return ControlFlow::Break(());
+    rows::scan_log(&rows, shard, Dot::new(low.origin, 0), &mut |entry, _, _| {
+        if entry.dot.seq > low.seq || found.len() >= rows_max {
+            return Ok(ControlFlow::Break(()));
         }
-        found.push((dot, bytes));
-        ControlFlow::Continue(())
+        found.push(entry);
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
 }

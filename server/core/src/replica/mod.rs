@@ -27,6 +27,7 @@ mod receipts;
 mod reorder;
 mod savepoint;
 mod survivors;
+mod log;
 mod upkeep;
 mod wipe;
 pub mod write;
@@ -45,6 +46,7 @@ use crate::causal::delta::Delta;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::{Anchors, ORIGINS_MAX, VersionVector};
 use crate::replica::delta_log::Reach;
+use crate::replica::log::OpenSegments;
 use crate::store::counts::Coverage;
 use crate::store::merkle::{CountProgress, Seed, Tree};
 use crate::store::range_tombstones::{LiveRows, RangeTombstone, RangeTombstones, TombstoneScope};
@@ -119,6 +121,7 @@ pub struct Replica {
     low: VersionVector,
     /// Origins whose log may have rows before `low`.
     garbage: BTreeSet<OriginId>,
+    open_segments: OpenSegments,
     status: ReplicaStatus,
     /// The version vector before a rebuild, if a row was damaged during the rebuild.
     had: VersionVector,
@@ -245,6 +248,7 @@ impl Replica {
             frontier,
             low,
             garbage,
+            open_segments: OpenSegments::default(),
             status,
             had: VersionVector::default(),
             frozen,

@@ -4,6 +4,7 @@
 //! Hints that may say too much stay as the deltas have left them: the first expiry time, that there
 //! are leftovers, and the live rows of range tombstones.
 
+use super::log::OpenSegments;
 use super::{PurgeProgress, Replica};
 use crate::base::id::OriginId;
 use crate::causal::frontier::Frontier;
@@ -21,6 +22,7 @@ pub(super) struct Savepoint {
     vector: VersionVector,
     frontier: Frontier,
     log_bytes: i64,
+    open_segments: OpenSegments,
     /// The changes of the tree's leaves since then, and those of the second count.
     leaves: SmallVec<[(NodeIndex, u128); 2]>,
     checked: Vec<(NodeIndex, u128)>,
@@ -37,6 +39,7 @@ impl Replica {
             vector: self.vector.clone(),
             frontier: self.frontier.clone(),
             log_bytes: self.log_bytes,
+            open_segments: self.open_segments.clone(),
             leaves: SmallVec::new(),
             checked: Vec::new(),
             lists: None,
@@ -53,7 +56,8 @@ impl Replica {
     /// Ends the last savepoint, with or without the deltas since then.
     pub(crate) fn end_savepoint(&mut self, keeps: bool) {
         let savepoint = self.savepoints.pop().expect("a savepoint was set");
-        let Savepoint { author, vector, frontier, log_bytes, leaves, checked, lists } = savepoint;
+        let Savepoint { author, vector, frontier, log_bytes, open_segments, leaves, checked, lists } =
+            savepoint;
         self.author = author;
         if keeps {
             if let Some(outer) = self.savepoints.last_mut() {
@@ -64,6 +68,7 @@ impl Replica {
             return;
         }
         (self.vector, self.frontier, self.log_bytes) = (vector, frontier, log_bytes);
+        self.open_segments = open_segments;
         leaves.into_iter().for_each(|(leaf, by)| self.tree.add(leaf, by.wrapping_neg()));
         if let Some((tree, _)) = &mut self.check {
             checked.into_iter().for_each(|(leaf, by)| tree.add(leaf, by.wrapping_neg()));

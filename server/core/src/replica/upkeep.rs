@@ -1,20 +1,19 @@
-//! Background work of a replica, in portions: counting and checking rows, truncating the log,
-//! and emptying a damaged replica.
+//! Background work of a replica, in portions: counting and checking rows, and emptying a damaged
+//! replica.
 
+use super::log::OpenSegments;
 use super::wipe::WipeProgress;
 use super::{Draft, Replica, ReplicaStatus, StoredReplica};
 use crate::base::id::{Dot, OriginId, ShardId};
 use crate::causal::delta::Delta;
 use crate::causal::frontier::Frontier;
 use crate::causal::version_vector::VersionVector;
-use crate::replica::delta_log::{self, Cut};
 use crate::store::counts::Coverage;
 use crate::store::merkle::{CountProgress, Tree};
 use crate::store::range_tombstones::RangeTombstones;
-use crate::store::rows::{self, KeptTree, LogRange, Origins, Remove, ScanLimit, StoredStatus};
+use crate::store::rows::{self, KeptTree, Origins, Remove, ScanLimit, StoredStatus};
 use crate::store::storage::{Batch, Overlay, Space, StorageError};
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
 use core::ops::ControlFlow;
 
 /// Returns the progress of a count that has not begun.
@@ -98,8 +97,10 @@ fn count(
     rows_max: usize,
 ) -> Result<(CountProgress, i64), StorageError> {
     let CountProgress::Before(space, from) = counted else { return Ok((CountProgress::All, 0)) };
+    if *space == Space::Log {
+        return count_log(rows, shard, from, rows_max);
+    }
     let mut seen = 0;
-    let mut log_bytes = 0;
     let mut next = None;
     rows::scan_shard(&rows, *space, shard, from, &mut |row, value| {
         if seen >= rows_max {
@@ -107,13 +108,8 @@ fn count(
             return Ok(ControlFlow::Break(()));
         }
         seen += 1;
-        match space {
-            Space::Log => log_bytes += (row.len() + value.len()) as i64,
-            space => {
-                if let Some(canonical) = rows::canonical(origins, *space, row, value)? {
-                    tree.add(seed.leaf(*space, row), seed.row(*space, row, canonical));
-                }
-            }
+        if let Some(canonical) = rows::canonical(origins, *space, row, value)? {
+            tree.add(seed.leaf(*space, row), seed.row(*space, row, canonical));
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -121,90 +117,30 @@ fn count(
     let counted = match (next, space) {
         (Some(next), _) => CountProgress::Before(*space, next),
         (None, Space::Head) => CountProgress::Before(Space::Cell, start),
-        (None, Space::Cell) => CountProgress::Before(Space::Log, start),
-        (None, _) => CountProgress::All,
+        (None, _) => CountProgress::Before(Space::Log, start),
     };
-    Ok((counted, log_bytes))
+    Ok((counted, 0))
 }
 
-// -- the log --------------------------------------------------------------------------------------
-
-impl Replica {
-    /// Truncates the log. Returns the number of deleted deltas.
-    ///
-    /// # Errors
-    /// Returns [`StorageError`]. Nothing has changed then.
-    pub(crate) fn cut_log(&mut self, draft: &mut Draft<'_>, cut: Cut<'_>) -> Result<usize, StorageError> {
-        let (gone, low) = if cut.acknowledged {
-            delta_log::cut_acknowledged(draft.rows(), self.shard, self.reach(), cut)?
-        } else {
-            delta_log::cut(draft.rows(), self.shard, self.reach(), cut)?
-        };
-        let is_ordered = low.includes(&self.low) && self.vector.includes(&low);
-        assert!(is_ordered, "{:?} truncates its log from {:?} to {low:?}", self.shard, self.low);
-        let before = core::mem::replace(&mut self.low, low);
-        for last in self.low.later_than(&before) {
-            self.note_log_range(draft.batch, last.origin);
+/// Like [`count`] for the log, whose progress is the name of a delta.
+fn count_log(
+    rows: Overlay<'_>,
+    shard: ShardId,
+    from: &[u8],
+    rows_max: usize,
+) -> Result<(CountProgress, i64), StorageError> {
+    let mut counted = CountProgress::All;
+    let (mut seen, mut bytes) = (0, 0);
+    rows::scan_logs(&rows, shard, from, &mut |entry, _, _| {
+        if seen >= rows_max {
+            counted = CountProgress::Before(Space::Log, entry.name(shard).to_vec());
+            return Ok(ControlFlow::Break(()));
         }
-        let count = gone.len();
-        self.delete_deltas(draft, gone);
-        Ok(count)
-    }
-
-    fn delete_deltas(&mut self, draft: &mut Draft<'_>, gone: Vec<(Dot, usize)>) {
-        let mut tally = self.tally();
-        for (dot, bytes) in gone {
-            rows::delete_delta(draft.batch, &mut tally, self.shard, dot, bytes);
-        }
-        // The stored Merkle tree includes the size of the log, which has changed while the version
-        // vector has not.
-        if self.kept_at.take().is_some() {
-            rows::delete_tree(draft.batch, self.shard);
-        }
-        draft.batch.keep();
-        self.apply_tally(tally);
-    }
-
-    /// Truncates the log of an origin up to a delta that cannot be read. Returns false if the log
-    /// did not have this delta.
-    pub(crate) fn cut_over(&mut self, batch: &mut Batch, dot: Dot) -> bool {
-        if self.low.covers(dot) || !self.vector.covers(dot) {
-            return false;
-        }
-        self.low.raise(dot);
-        self.garbage.insert(dot.origin);
-        self.note_log_range(batch, dot.origin);
-        batch.keep();
-        true
-    }
-
-    /// Stores the beginning of an origin's log, and how far it reaches.
-    pub(super) fn note_log_range(&self, batch: &mut Batch, origin: OriginId) {
-        let last = Dot::new(origin, self.vector.at(origin));
-        let is_seen = !self.frontier.dots().contains(&last);
-        let range = LogRange { low: self.low.at(origin), reached: last.seq, is_seen };
-        rows::put_log_range(batch, self.shard, origin, range);
-    }
-
-    /// True if the log may have rows before its beginning.
-    pub(crate) fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
-    }
-
-    /// Deletes log rows before the beginning of the log, at most `rows_max`.
-    ///
-    /// # Errors
-    /// Returns [`StorageError`]. Nothing has changed then.
-    pub(crate) fn purge_log(&mut self, draft: &mut Draft<'_>, rows_max: usize) -> Result<(), StorageError> {
-        let Some(origin) = self.garbage.first().copied() else { return Ok(()) };
-        let low = Dot::new(origin, self.low.at(origin));
-        let garbage = delta_log::garbage(draft.rows(), self.shard, low, rows_max)?;
-        if garbage.len() < rows_max {
-            self.garbage.remove(&origin);
-        }
-        self.delete_deltas(draft, garbage);
-        Ok(())
-    }
+        seen += 1;
+        bytes += entry.bytes as i64;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok((counted, bytes))
 }
 
 // -- rebuilding -----------------------------------------------------------------------------------
@@ -264,7 +200,13 @@ impl Replica {
             }
         }
         let found = rows::log_first(&draft.rows(), self.shard, ScanLimit::rows(rows_max))?;
-        let all = found.is_empty();
+        let mut all = found.is_empty();
+        if all {
+            // The segments go last, because the deltas are found through them.
+            let (space, segments) = rows::rows_first(&draft.rows(), self.shard, Remove::Segments, rows_max)?;
+            all = segments.is_empty();
+            segments.into_iter().for_each(|row| draft.batch.delete(space, row));
+        }
         let mut unread = 0;
         for (row, delta) in found {
             draft.batch.delete(Space::Log, row);
@@ -299,6 +241,7 @@ impl Replica {
             vector: VersionVector::default(),
             low: VersionVector::default(),
             garbage: BTreeSet::new(),
+            open_segments: OpenSegments::default(),
             had: VersionVector::default(),
             frozen: true,
             tree: Tree::default(),

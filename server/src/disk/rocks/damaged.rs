@@ -47,7 +47,7 @@ impl SalvageDb {
         let options = salvage_options();
         let make_copy = || SalvageCopy::new(path).map_err(|error| io_error(path, &error));
         let open = |copy: &SalvageCopy| {
-            Db::open_cf_descriptors(&options, &copy.0, families(sizes, &cache)).map_err(open_error)
+            Db::open_cf_descriptors(&options, &copy.0, families(sizes, &cache, None)).map_err(open_error)
         };
         let copy = make_copy()?;
         let (db, copy) = match open(&copy) {
@@ -55,7 +55,7 @@ impl SalvageDb {
             failed => {
                 drop((failed, copy));
                 let copy = make_copy()?;
-                copy.add_families(families(sizes, &cache))?;
+                copy.add_families(families(sizes, &cache, None))?;
                 Db::repair(&options, &copy.0).map_err(open_error)?;
                 (open(&copy)?, copy)
             }

@@ -15,6 +15,7 @@
 //! | `bytes_per_sync` | Writes reach the disk without bursts. |
 //! | two background jobs | A node is tuned for two cores. |
 
+use super::epoch_filter::EpochFilter;
 use crate::file_limit::FILES;
 use meridian_core::store::storage::Space;
 use rocksdb::{
@@ -40,13 +41,13 @@ const NO_PREALLOCATION: &str = "allow_fallocate=false";
 /// Begins a new manifest with each change. (The bindings have no setter for the second option.)
 const NEW_MANIFESTS: &str = "max_manifest_file_size=1;max_manifest_space_amp_pct=0";
 /// Caches the last insert position of each origin in each shard, because the log only grows at
-/// those positions. 10 is the length of a shard and an origin in a key. (The bindings have no
-/// setter.)
-const LOG_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.10";
+/// those positions. 15 is the length of an epoch, a shard and an origin in a key. (The bindings
+/// have no setter.)
+const LOG_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.15";
 /// Caches the last insert position of each shard, so that the search for the next begins nearby.
 const CELL_INSERT_HINT: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.2";
 /// Number of flushed tables of the log at which they are compacted, unless they reach
-/// [`COMPACTION_BYTES_MAX`] first. Each has deltas of all shards, so that rewrites the older ones.
+/// [`COMPACTION_BYTES_MAX`] first. That rewrites the older ones of the same epoch.
 const LOG_NEW_TABLES_MAX: i32 = 10;
 /// Drops the blocks of deleted tables from the cache. A large cache would otherwise fill up with
 /// them, however small the data is. (The bindings have no setter.)
@@ -146,10 +147,18 @@ pub(super) fn family_name(space: Space) -> &'static str {
 
 /// Returns the column families: one for each space, and RocksDB's mandatory `default`, which stays
 /// empty.
-pub(super) fn families(sizes: Sizes, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
-    let spaces = Space::ALL
-        .into_iter()
-        .map(|space| ColumnFamilyDescriptor::new(family_name(space), family_options(space, sizes, cache)));
+pub(super) fn families(
+    sizes: Sizes,
+    cache: &Cache,
+    filter: Option<&EpochFilter>,
+) -> Vec<ColumnFamilyDescriptor> {
+    let spaces = Space::ALL.into_iter().map(|space| {
+        let mut options = family_options(space, sizes, cache);
+        if let (Space::Log, Some(filter)) = (space, filter) {
+            filter.add_to(&mut options);
+        }
+        ColumnFamilyDescriptor::new(family_name(space), options)
+    });
     let unused = ColumnFamilyDescriptor::new("default", Options::default());
     spaces.chain([unused]).collect()
 }

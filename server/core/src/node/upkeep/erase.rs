@@ -10,6 +10,7 @@ use crate::base::id::ShardId;
 use crate::node::{Node, Step};
 use crate::replica::Draft;
 use crate::replica::delta_log::Cut;
+use crate::store::rows::LogEpoch;
 use crate::store::storage::StorageError;
 
 impl Node {
@@ -42,8 +43,15 @@ impl Node {
         let state = &mut self.shards[shard];
         let upto = state.replica.vector().clone();
         let rows_max = self.config.portion_rows;
-        let cut =
-            Cut { upto: &upto, until_ms, ahead_ms, bytes: PORTION_BYTES, rows_max, acknowledged: false };
+        let cut = Cut {
+            upto: &upto,
+            until_ms,
+            ahead_ms,
+            bytes: PORTION_BYTES,
+            rows_max,
+            acknowledged: false,
+            leaves_before: LogEpoch::NONE,
+        };
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
         match state.replica.cut_log(&mut draft, cut)? {
             0 => state.erases_to_ms = None,

@@ -3,6 +3,7 @@
 //!
 //! A peer reports only deltas that it has on disk. So deltas that all holders have reported may be
 //! cut off. Writes do nothing for this: the size is checked at each poll, and after each portion.
+//! While the logs are too long, a step of work cuts at least what was written since the last one.
 
 use crate::base::id::ShardId;
 use crate::causal::version_vector::VersionVector;
@@ -20,6 +21,8 @@ use alloc::vec::Vec;
 const FULL_KEEP_BYTES: u64 = 4 << 20;
 /// Bytes after which a portion ends.
 pub(super) const PORTION_BYTES: u64 = 4 << 20;
+/// Maximum number of portions with which a step of work makes up for writes.
+pub(super) const PORTIONS_MAX: usize = 64;
 /// Number of slices into which the time since the oldest delta is divided. Within a slice deltas go
 /// in any order, so that portions are large.
 const SLICES: u64 = 16;
@@ -31,12 +34,14 @@ struct Excess {
     slices: u64,
     /// True if only deltas that all holders have may go.
     acknowledged: bool,
+    /// The size to which the logs are cut, in bytes.
+    limit_bytes: u64,
 }
 
 impl Excess {
     /// Returns the excess of the logs; `None` if they are within their limits.
     fn of(shards: &Shards, room: Room, config: &Config) -> Option<Excess> {
-        let total: u64 = log_sizes(shards).map(|(_, bytes)| bytes).sum();
+        let total = total_bytes(shards);
         let kept = match room {
             Room::Low | Room::Removals => config.log_keep_bytes.min(FULL_KEEP_BYTES),
             Room::Enough | Room::None => config.log_keep_bytes,
@@ -47,8 +52,9 @@ impl Excess {
         // Logs beyond the maximum also lose deltas that some holder lacks, but no more than they
         // must.
         let acknowledged = total <= config.log_bytes_max;
-        let bytes = total - if acknowledged { kept } else { config.log_bytes_max };
-        Some(Excess { bytes, slices: (bytes * SLICES / total).max(1), acknowledged })
+        let limit_bytes = if acknowledged { kept } else { config.log_bytes_max };
+        let bytes = total - limit_bytes;
+        Some(Excess { bytes, slices: (bytes * SLICES / total).max(1), acknowledged, limit_bytes })
     }
 
     /// Returns the last deltas of a shard that may be cut off.
@@ -62,6 +68,11 @@ fn log_sizes(shards: &Shards) -> impl Iterator<Item = (ShardId, u64)> {
     shards.iter().filter_map(|(shard, Shard { replica, .. })| {
         Some((shard, replica.log_bytes().filter(|bytes| *bytes > 0 && !replica.is_out_of_service())?))
     })
+}
+
+/// Returns the size of the logs that count for the limits.
+pub(super) fn total_bytes(shards: &Shards) -> u64 {
+    log_sizes(shards).map(|(_, bytes)| bytes).sum()
 }
 
 impl Node {
@@ -86,6 +97,7 @@ impl Node {
         self.shards[shard].is_log_long = false;
         let Some(excess) = Excess::of(&self.shards, self.room, &self.config) else { return Ok(()) };
         let wall_ms = self.cluster_clock.wall_ms(step.now);
+        let leaves_before = self.log_epoch.leaves_before(&self.shards, excess.limit_bytes, &self.config);
         let state = &mut self.shards[shard];
         let upto = excess.may_cut(state, &self.membership);
         let age_ms = wall_ms.saturating_sub(state.log_oldest_ms);
@@ -96,6 +108,7 @@ impl Node {
             bytes: excess.bytes.min(PORTION_BYTES),
             rows_max: self.config.portion_rows,
             acknowledged: excess.acknowledged,
+            leaves_before,
         };
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
         let gone = state.replica.cut_log(&mut draft, cut)?;
@@ -105,6 +118,12 @@ impl Node {
         let has_progress = gone > 0 || oldest_ms.is_none_or(|ms| ms > state.log_oldest_ms);
         assert!(has_progress, "the log of {shard:?} keeps its oldest delta");
         state.log_oldest_ms = oldest_ms.unwrap_or(cut.until_ms.min(wall_ms));
+        // Garbage may lie in an older epoch.
+        if !state.replica.has_garbage()
+            && let Some(epoch) = delta_log::oldest_epoch(draft.rows(), shard, state.replica.reach())?
+        {
+            state.log_oldest_epoch = epoch;
+        }
         self.cut_due();
         Ok(())
     }

@@ -6,11 +6,12 @@
 //! - Staged rows are installed, or removed if their repair was given up.
 //! - Members, fields and keys of a format before 10 are counted once.
 //! - Rows that a range tombstone or a wipe hides are purged.
-//! - Logs are cut (`log_limit`), and rows before their beginning removed.
+//! - Logs are cut (`log_limit`, `log_epoch`), and rows before their beginning removed.
 //! - Expired keys are deleted (`expire`).
 //! - A replica with a damaged row is rebuilt (`rebuild`).
 
 pub(super) mod purge_round;
+pub(super) mod log_epoch;
 pub(super) mod log_limit;
 pub(super) mod erase;
 pub(super) mod expire;
@@ -101,6 +102,17 @@ impl Node {
             for shard in self.jobs.next(job) {
                 self.do_job(step, shard, job)?;
             }
+        }
+        // Clients can write more than a portion between two steps. The logs would fill the disk.
+        let mut portions = 0..log_limit::PORTIONS_MAX;
+        let before = self.long_log_bytes.take();
+        while let Some(shard) = { self.jobs.shards(Job::CutLog).next() } {
+            let bytes = log_limit::total_bytes(&self.shards);
+            if before.is_none_or(|before| bytes <= before) || portions.next().is_none() {
+                self.long_log_bytes = Some(bytes);
+                break;
+            }
+            self.do_job(step, shard, Job::CutLog)?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use crate::base::idempotency::{IdempotencyKey, KeyedRequest};
 use crate::base::name::{Bucket, Key, Member, with_joined};
 use crate::base::path::{Field, Path, PathKind, ROOT};
 use crate::causal::cell::SlotId;
-use crate::store::storage::{Space, StorageError};
+use crate::store::storage::Space;
 use alloc::vec::Vec;
 
 /// The byte after the escaped key: the kind of the row. In the rows of fields, the path comes next.
@@ -75,6 +75,8 @@ pub(super) const META_STRANGERS: u8 = 22;
 pub(super) const META_SETTLED: u8 = 23;
 pub(super) const META_RESIDENCE: u8 = 24;
 pub(super) const META_VOTE: u8 = 25;
+pub(super) const META_OPEN_EPOCH: u8 = 26;
+pub(super) const META_SEGMENT: u8 = 27;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::store::storage::Space::Stage):
 /// their kind.
@@ -84,8 +86,8 @@ pub(super) const FORMER: u8 = 3;
 
 /// Number of bytes that the key of a row usually has at most, beside those of the client's key.
 const ROW_BYTES_USUAL: usize = 64;
-/// Number of bytes of the key of a log row.
-pub(super) const LOG_ROW_BYTES: usize = 18;
+/// Number of bytes of the name of a delta in the log.
+pub(super) const LOG_NAME_BYTES: usize = 18;
 
 /// A reference to a key, or to a field of a key: shard, bucket, key and path.
 #[derive(Clone, Copy, Debug)]
@@ -340,16 +342,16 @@ pub(crate) fn receipt_key(row: &[u8]) -> Option<(ShardId, IdempotencyKey)> {
     Some((ShardId(u16::from_be_bytes(*shard)), key))
 }
 
-/// Returns the row of a delta in the log.
-pub(super) fn log_row(shard: ShardId, dot: Dot) -> Vec<u8> {
-    let mut row = Vec::with_capacity(LOG_ROW_BYTES);
-    row.extend_from_slice(&shard.0.to_be_bytes());
-    row.extend_from_slice(&dot.origin.0.to_be_bytes());
-    row.extend_from_slice(&dot.seq.to_be_bytes());
-    row
+/// Returns the name of a delta in the log. The key of its row has an epoch before that.
+pub(super) fn log_name(shard: ShardId, dot: Dot) -> [u8; LOG_NAME_BYTES] {
+    let mut name = [0; LOG_NAME_BYTES];
+    name[..2].copy_from_slice(&shard.0.to_be_bytes());
+    name[2..10].copy_from_slice(&dot.origin.0.to_be_bytes());
+    name[10..].copy_from_slice(&dot.seq.to_be_bytes());
+    name
 }
 
-/// Returns the dot of a log row.
+/// Returns the dot in the name of a delta.
 pub(super) fn log_dot(row: &[u8]) -> Option<Dot> {
     let (origin, seq) = row.get(2..)?.split_first_chunk()?;
     Some(Dot::new(OriginId(u64::from_be_bytes(*origin)), u64::from_be_bytes(seq.try_into().ok()?)))
@@ -366,7 +368,7 @@ pub(super) fn staged_row(shard: ShardId, space: Space, row: &[u8]) -> Vec<u8> {
 
 /// Returns the row of a retained delta.
 pub(super) fn retained_row(shard: ShardId, dot: Dot) -> Vec<u8> {
-    let mut row = log_row(shard, dot);
+    let mut row = log_name(shard, dot).to_vec();
     row.insert(2, RETAINED);
     row
 }
@@ -400,7 +402,8 @@ pub(super) fn origin_row(number: u32) -> Vec<u8> {
     row
 }
 
-/// Returns the prefix of all rows of a shard, in every space except [`Space::Meta`].
+/// Returns the prefix of all rows of a shard, in every space except [`Space::Meta`]. In the log
+/// it follows the epoch.
 pub(super) fn shard_prefix(shard: ShardId) -> [u8; 2] {
     shard.0.to_be_bytes()
 }
@@ -412,17 +415,6 @@ pub(super) fn tombstone_row(shard: ShardId, dot: Dot, index: u32) -> Vec<u8> {
     row.extend_from_slice(&dot.seq.to_be_bytes());
     row.extend_from_slice(&index.to_be_bytes());
     row
-}
-
-/// Returns the shard of the damaged row that an error names. `None` if the error is not about a row
-/// of a replica.
-pub(crate) fn shard_of(error: &StorageError) -> Option<ShardId> {
-    match error {
-        StorageError::Corrupt { space: Space::Head | Space::Cell | Space::Log, key, .. } => {
-            key.first_chunk().map(|shard| ShardId(u16::from_be_bytes(*shard)))
-        }
-        _ => None,
-    }
 }
 
 /// Returns the kind of a row of [`Space::Cell`](crate::store::storage::Space::Cell): the byte after

@@ -12,7 +12,8 @@
 //! Cell   shard(2) bucket 00 key* 00 07 path request(20)     the same, of a field
 //! Cell   shard(2) bucket 00 key* 00 0B to 3F …              03, 04 or 07 + 8 × kind of the path
 //! Cell   shard(2) 00 time(8) name(8)                        receipts of a request
-//! Log    shard(2) origin(8) seq(8)                          delta
+//! Log    FF epoch(4) shard(2) origin(8) seq(8)              delta
+//! Log    shard(2) origin(8) seq(8)                          delta from before format 11
 //! Meta   00                                                 position of a migration under way
 //! Meta   01                                                 format, number of shards
 //! Meta   02 number(4)                                       origin(8)
@@ -43,6 +44,8 @@
 //! Meta   17                                                 shards in which rights may be spent
 //! Meta   18                                                 region, and the opened placements
 //! Meta   19 shard(2)                                        vote on the rounds of queue databases
+//! Meta   1A                                                 epoch in which the log is written
+//! Meta   1B shard(2) origin(8) seq(8) epoch(4)              nothing: a segment of the log begins
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! Stage  shard(2) 03 row                                    slot as it was before a rebuild
@@ -151,7 +154,7 @@
 //! field that is a register        7     24     each further origin         9 or more
 //! each further field of a path    2
 //! placeholder                     3      5
-//! log row, beside its delta      18      4
+//! log row, beside its delta      23      4
 //! ```
 
 #[cfg(feature = "fuzzing")]
@@ -177,6 +180,7 @@ mod receipts;
 mod repair;
 mod residence;
 mod sealed;
+mod segments;
 mod settled;
 mod strangers;
 mod tally;
@@ -200,7 +204,7 @@ pub(crate) use counts::{
 pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
 pub(crate) use former_slots::{FormerSlot, get_former_slot, keep_former_slot};
 pub(crate) use keys::{META_STRONG, META_STRONG_HEADER};
-pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, shard_of, slot_of};
+pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, slot_of};
 pub(crate) use leftovers::{Leftover, first_leftovers, index_old_slots, is_indexed};
 pub use log::is_empty;
 pub(crate) use narrowed::Narrowed;
@@ -211,6 +215,10 @@ pub(crate) use range_tombstones::{
 pub use receipts::put_floor;
 pub(crate) use receipts::{doubles, first_receipts, get_double, get_floor, get_receipts};
 pub(crate) use sealed::{CHECKSUM_BYTES, is_whole, open_row, seal};
+pub use segments::{LogEpoch, oldest_epoch};
+pub(crate) use segments::{
+    Segment, epoch_of, get_open_epoch, put_open_epoch, scan_segments, scan_segments_of_origin,
+};
 pub(crate) use strangers::{Strangers, get_strangers, put_strangers};
 pub(crate) use tally::{Reweighed, Tally};
 pub(crate) use version::{get_version, put_version};
@@ -224,9 +232,9 @@ pub(crate) use cells::{
 pub(crate) use fields::{FieldName, FieldRow, next_field, scan_field_slots, scan_fields, scan_fields_from};
 pub(crate) use head_rows::{HeadRow, get_head, get_stored_head, head_has_value, head_row};
 pub(crate) use log::{
-    LogRange, damaged_delta, delete_delta, delete_log_range, first_delta, get_applied, get_delta, get_format,
-    has_delta, log_row_bytes, missing_delta, put_applied, put_delta, put_format, put_log_range, scan_deltas,
-    scan_log, scan_log_ranges, scan_stamps,
+    LogEntry, LogRange, damaged_delta, delete_log_range, first_delta, get_applied, get_delta, get_delta_in,
+    get_format, has_delta, missing_delta, put_applied, put_delta, put_format, put_log_range, scan_deltas,
+    scan_deltas_from, scan_log, scan_log_ranges, scan_logs, scan_stamps, shard_of,
 };
 pub(crate) use parts::{Parts, any_beside, counted_parts, has_slots, look_at_parts, more_parts, parts};
 pub(crate) use repair::{

@@ -40,7 +40,7 @@ pub fn reencode(
     let mut batch = Batch::default();
     match space {
         Space::Head | Space::Cell => content(&mut batch, origins, space, row, value)?,
-        Space::Log => delta(&mut batch, &disk, row)?,
+        Space::Log => delta(&mut batch, &mut disk, row)?,
         Space::Meta => meta(&mut batch, &disk, row)?,
         Space::Stage => stage(&mut batch, &disk, row)?,
     }
@@ -113,21 +113,28 @@ fn part(key_ref: KeyRef<'_>, row: &[u8]) -> Result<Vec<u8>, StorageError> {
     }
 }
 
-fn delta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageError> {
-    let shard = shard_at(Space::Log, row, 0)?;
+fn delta(batch: &mut Batch, disk: &mut MemStorage, row: &[u8]) -> Result<(), StorageError> {
+    let (epoch, name) = LogEpoch::split(row);
+    let shard = shard_at(Space::Log, name, 0)?;
+    if epoch != LogEpoch::NONE {
+        let first = keys::log_dot(name).ok_or_else(|| corrupt(Space::Log, row, "invalid name"))?;
+        let mut index = Batch::default();
+        Segment { shard, first, epoch }.put(&mut index);
+        disk.write(&index)?;
+    }
     let dot = first_delta(disk, shard, OriginId(0))?;
     let dot = dot.ok_or_else(|| corrupt(Space::Log, row, "invalid origin"))?;
     let mut scanned = Vec::new();
-    scan_log(disk, shard, dot, &mut |dot, _| {
-        scanned.push(dot);
-        ControlFlow::Continue(())
+    scan_log(disk, shard, dot, &mut |entry, _, _| {
+        scanned.push(entry.dot);
+        Ok(ControlFlow::Continue(()))
     })?;
     assert_eq!(scanned, [dot], "both decoders of a delta's key agree");
     let delta = get_delta(disk, shard, dot)?.ok_or_else(|| corrupt(Space::Log, row, "missing"))?;
     let whole = ScanLimit { rows: 1, bytes: usize::MAX };
     let first = log_first(disk, shard, whole)?;
     assert!(first.iter().any(|(_, read)| read.as_ref() == Some(&delta)), "both decoders of a delta agree");
-    put_delta(batch, &mut Tally::new(Seed(0), CountProgress::All, None), shard, &delta);
+    put_delta(batch, &mut Tally::new(Seed(0), CountProgress::All, None), shard, epoch, &delta);
     Ok(())
 }
 
@@ -140,9 +147,20 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             put_format(batch, format, shards);
         }
         keys::META_VERSION => put_version(batch, get_version(disk)?.ok_or_else(bad)?),
-        keys::META_STRANGERS | keys::META_SETTLED if row.len() > 1 => return Err(bad()),
+        keys::META_STRANGERS | keys::META_SETTLED | keys::META_OPEN_EPOCH if row.len() > 1 => {
+            return Err(bad());
+        }
         keys::META_STRANGERS => put_strangers(batch, &get_strangers(disk)?),
         keys::META_SETTLED => put_settled(batch, &get_settled(disk)?),
+        keys::META_OPEN_EPOCH => put_open_epoch(batch, get_open_epoch(disk)?),
+        keys::META_SEGMENT => {
+            // Readers ignore the value.
+            open_row(Space::Meta, row, &disk.get(Space::Meta, row)?.ok_or_else(bad)?, |_| Ok(()))?;
+            scan_segments(disk, &[], &[], &mut |segment| {
+                segment.put(batch);
+                ControlFlow::Continue(())
+            })?;
+        }
         keys::META_RESIDENCE => {
             let (region, placements) = get_residence(disk)?.ok_or_else(bad)?;
             put_residence(batch, &region, &placements);

@@ -2,7 +2,9 @@
 //! retained deltas, and Merkle trees.
 
 use super::keys;
+use super::log::{open_delta, scan_logs};
 use super::sealed::{corrupt, open_row, put_row};
+use super::segments::scan_segments;
 use crate::base::codec::{self, DecodeError, Encode, Reader};
 use crate::base::id::{Dot, ShardId};
 use crate::causal::delta::Delta;
@@ -208,6 +210,7 @@ pub(crate) fn rows_first(
         Remove::Staged => (Space::Stage, stage_prefix(shard, keys::STAGED).to_vec()),
         Remove::Former => (Space::Stage, stage_prefix(shard, keys::FORMER).to_vec()),
         Remove::Counts => (Space::Meta, keys::shard_row(keys::META_COUNTS, shard)),
+        Remove::Segments => (Space::Meta, keys::shard_row(keys::META_SEGMENT, shard)),
         Remove::Heads => (Space::Head, keys::shard_prefix(shard).to_vec()),
         Remove::Cells => (Space::Cell, keys::shard_prefix(shard).to_vec()),
     };
@@ -240,14 +243,22 @@ pub(crate) fn rows_of_shard(
         keys::META_ANCHOR,
         keys::META_COUNTS,
         keys::META_WIPE,
+        keys::META_SEGMENT,
     ];
     let spaces = [Space::Head, Space::Cell, Space::Log, Space::Stage];
+    // The segments are deleted after the rows of their epochs.
+    let mut epochs = BTreeSet::new();
+    scan_segments(disk, &keys::shard_prefix(shard), &[], &mut |segment| {
+        epochs.insert(segment.epoch);
+        ControlFlow::Continue(())
+    })?;
+    let logs = epochs.into_iter().map(|epoch| (Space::Log, epoch.row(&keys::shard_prefix(shard))));
     let mut found = Vec::new();
     let has_last = |(space, prefix): &(Space, Vec<u8>)| {
         last.is_none_or(|(last_space, row)| last_space == space && row.starts_with(prefix))
     };
-    let parts = spaces.map(of_space).into_iter().chain(kinds.map(of_kind)).skip_while(|part| !has_last(part));
-    for (space, prefix) in parts {
+    let parts = spaces.map(of_space).into_iter().chain(logs).chain(kinds.map(of_kind));
+    for (space, prefix) in parts.skip_while(|part| !has_last(part)) {
         if found.len() < rows_max {
             let from = last.filter(|_| has_last(&(space, prefix.clone()))).map_or(&[][..], |(_, row)| row);
             disk.scan(space, &prefix, from, &mut |row, _| {
@@ -266,6 +277,7 @@ pub(crate) enum Remove {
     Staged,
     Former,
     Counts,
+    Segments,
     Heads,
     Cells,
 }
@@ -282,10 +294,8 @@ pub(crate) fn log_first(
     mut limit: ScanLimit,
 ) -> Result<Vec<LogRow>, StorageError> {
     let mut found = Vec::new();
-    disk.scan(Space::Log, &keys::shard_prefix(shard), &[], &mut |row, value| {
-        let dot = keys::log_dot(row);
-        let delta = open_row(Space::Log, row, value, Delta::decode).ok();
-        found.push((row.to_vec(), delta.filter(|delta| Some(delta.dot) == dot)));
+    scan_logs(disk, shard, &[], &mut |entry, row, value| {
+        found.push((row.to_vec(), open_delta(entry.dot, row, value).ok()));
         Ok(limit.count(row.len() + value.len()))
     })?;
     Ok(found)

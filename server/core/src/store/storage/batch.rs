@@ -97,6 +97,12 @@ impl Batch {
         self.rows.ascending(space, prefix, &[]).next().is_some()
     }
 
+    /// Returns the bytes of the keys and values that are written to a space.
+    pub fn put_bytes(&self, space: Space) -> usize {
+        let rows = self.rows.of(space).iter();
+        rows.filter_map(|(key, value)| Some(key.len() + value.as_ref()?.len())).sum()
+    }
+
     /// Returns the number of changed rows.
     pub fn len(&self) -> usize {
         Space::ALL.into_iter().map(|space| self.rows.of(space).len()).sum()
