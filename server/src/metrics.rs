@@ -96,7 +96,7 @@ metrics! {
     redis_commands: Counter = "meridian_redis_commands_total",
         "Redis commands on data that this node has answered; a MULTI counts as one";
     redis_long_commands: Counter = "meridian_redis_long_commands_total",
-        "Redis commands, MULTIs and scripts that have held up this node's other writes for over 1 s";
+        "Redis commands, MULTIs and scripts that have held up this node's other writes for over 100 ms";
     redis_limits_reached: Counter = "meridian_redis_limits_reached_total",
         "Redis commands, MULTIs and scripts that were undone here at a limit of time, rows or bytes";
     waiting_clients: Gauge = "meridian_waiting_clients",
@@ -109,6 +109,8 @@ metrics! {
         "Arrays of documents that an edit stored as one value, which may undo concurrent edits of them";
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
+    turn_seconds: Histogram = "meridian_turn_seconds",
+        "Seconds for a turn of the driver, during which all other writes wait";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";
     cold_reads: Counter = "meridian_cold_reads_total",
         "Times that a thread of its own has fetched rows from a slow disk";

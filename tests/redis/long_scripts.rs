@@ -39,7 +39,10 @@ fn a_script_of_four_seconds_finishes_once_while_the_clients_of_all_nodes_wait() 
         };
         let clients: Vec<_> = connect(&cluster).into_iter().map(count).collect();
         let replies = [at, (at + 1) % 3].map(|at| {
-            callers[at].send(&encode(&["EVAL", &script, "0"])).and_then(|()| callers[at].receive()).ok()
+            callers[at]
+                .send(&encode(&["EVAL", &script, "1", "line\nbreak"]))
+                .and_then(|()| callers[at].receive())
+                .ok()
         });
         is_done.store(true, Ordering::Relaxed);
         assert_eq!(replies, [1, 2].map(|runs| Some(Frame::Integer(runs))));
@@ -48,8 +51,13 @@ fn a_script_of_four_seconds_finishes_once_while_the_clients_of_all_nodes_wait() 
     expect(&mut callers[0], &format!(r#"MGET runs count -> ["2", "{counted}"]"#));
     let logs = || cluster.nodes.iter().map(|node| node.log()).collect::<String>();
     let hash = callers[0].call(&["SCRIPT", "LOAD", &script]).text();
-    let line = format!(r#"has held up all other writes command="script {hash}" database=16"#);
+    let line =
+        format!(r#"has held up all other writes command="script {hash}" database=16 key="line\nbreak""#);
     wait_until(|| logs().matches(&line).count() == 2, logs);
+    let turns = |bound| {
+        cluster.nodes[at].metric(&format!(r#"meridian_turn_seconds_bucket{{le="{bound}"}}"#)).unwrap()
+    };
+    assert!(turns("0.1") + 2 <= turns("+Inf"));
 }
 
 /// Three nodes take both cores. With a tenth of one, the home is silent for so long while it

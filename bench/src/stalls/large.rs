@@ -29,6 +29,8 @@ const PURGE_TIME_MAX: Duration = Duration::from_secs(600);
 const IDLE_TIME: Duration = Duration::from_secs(5);
 /// Number of portions of background work that idle nodes may do in that time.
 const IDLE_PORTIONS_MAX: u64 = 100;
+/// Number of elements of a large command.
+const ELEMENTS: usize = 10_000;
 /// Scripts that reach their limit: while they write, compute, compare, match and allocate.
 const SCRIPTS: [&str; 6] = [
     "for i = 1, 1e9 do redis.call('HSET', 'undone', i, i) end",
@@ -56,6 +58,17 @@ pub(super) fn run(directory: &Path, options: &CeilingOptions) -> Result<Vec<Dist
     let cluster = &builder.options(&["--log=warn", "--redis-script-timeout-ms=400"]).start()?;
     let (count, value) = (options.keys, &"v".repeat(options.value_bytes));
     let mut found = Vec::new();
+    let writes = [
+        ("SADD of 10,000 members", "SADD members", " member-#"),
+        ("ZADD of 10,000 members", "ZADD scores", " # member-#"),
+        ("MSET of 10,000 keys", "MSET", " many-# 7"),
+        ("RENAME of that sorted set", "RENAME scores renamed", ""),
+    ];
+    for (work, begin, element) in writes {
+        let command =
+            (0..ELEMENTS).fold(begin.to_owned(), |all, n| all + &element.replace('#', &n.to_string()));
+        found.push(disturb(cluster, work, || ask(&cluster.nodes[0], &[&command]))?);
+    }
     let removals = [
         ("DEL of a hash", "HSET large field-# 7", "DEL large"),
         ("DEL of an incremented hash", "HINCRBY large field-# 7", "DEL large"),

@@ -10,7 +10,9 @@ use meridian_core::types::Refusal;
 use std::time::Duration;
 
 /// Time from which a step counts as long.
-const LONG_TIME: Duration = Duration::from_secs(1);
+const LONG_TIME: Duration = Duration::from_millis(100);
+/// Maximum number of bytes of a key that an operator is shown.
+const NAMED_KEY_BYTES_MAX: usize = 128;
 
 /// A command, MULTI or script of which an operator should know.
 #[derive(Clone, Debug)]
@@ -19,6 +21,8 @@ pub struct HeavyUnit {
     pub command: String,
     /// The database.
     pub database: u8,
+    /// The beginning of that command's first key; empty if it has none.
+    pub key: String,
     /// The time for which other writes have waited.
     pub took: Duration,
     /// The error, if a limit has undone the unit.
@@ -46,9 +50,11 @@ impl HeavyUnit {
             Reply::Error(text) => text,
             _ => unreachable!("the reply for an error is one"),
         });
+        let key = named.keys().next().map_or(&[][..], |key| &key[..key.len().min(NAMED_KEY_BYTES_MAX)]);
         Some(HeavyUnit {
             command: format!("{prefix}{}", named.describe()),
             database: named.database(),
+            key: String::from_utf8_lossy(key).into_owned(),
             took,
             limit,
         })

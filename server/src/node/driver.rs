@@ -271,6 +271,7 @@ impl Driver {
                 self.paused_until = Instant::now() + PAUSE_RATIO * began.elapsed();
             }
             self.bulk.end_turn(began);
+            self.metrics.turn_seconds.record(began.elapsed());
             let bytes = written.bytes();
             if (!written.is_empty() && !self.written.send(written, bytes)) || stops {
                 break;

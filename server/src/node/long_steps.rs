@@ -53,13 +53,15 @@ impl LongSteps {
     }
 
     /// Logs and counts a unit.
-    pub(crate) fn report(&self, HeavyUnit { command, database, took, limit }: HeavyUnit, metrics: &Metrics) {
+    pub(crate) fn report(&self, unit: HeavyUnit, metrics: &Metrics) {
+        let HeavyUnit { command, database, key, took, limit } = unit;
         let (took_ms, now_ms) = (took.as_millis() as u64, clock::mono_ms());
         let Some(limit) = limit else {
             metrics.redis_long_commands.increment(1);
             return tracing::warn!(
                 command,
                 database,
+                key,
                 took_ms,
                 "a Redis command has held up all other writes"
             );
@@ -68,7 +70,7 @@ impl LongSteps {
         self.limited_ms.store(now_ms, Ordering::Relaxed);
         let next = |last_ms| (last_ms == 0 || now_ms >= last_ms + LOG_INTERVAL_MS).then_some(now_ms);
         if self.logged_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
-            tracing::warn!(command, database, took_ms, limit, "a Redis command was undone at a limit");
+            tracing::warn!(command, database, key, took_ms, limit, "a Redis command was undone at a limit");
         }
     }
 
