@@ -174,7 +174,7 @@ fn planted_bugs_of_queue_databases_are_noticed() {
         // These need writes that follow each other closely, which lost messages prevent.
         match bug {
             Fault::Engine(Bug::ReadDuringRound) => sound.without.extend([FaultKind::Loss, kind]),
-            Fault::Engine(Bug::MissedRoundIgnored | Bug::LongRoundKeepsLease) => {
+            Fault::Engine(Bug::MissedRoundIgnored | Bug::LongRoundKeepsLease | Bug::VoteNotCopied) => {
                 sound.without.push(FaultKind::Loss);
             }
             // A storm begins after the switch.
