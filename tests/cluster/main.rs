@@ -16,6 +16,7 @@ mod disks;
 mod expiry;
 mod failover;
 mod forwarding;
+mod full_log;
 mod gateway;
 mod gateway_fleet;
 mod guards;

@@ -1,5 +1,5 @@
-//! Many writes before a race. Every node in use has a log at its limit, and so deletes an old delta
-//! for each new one. A young node does not, and is faster.
+//! Many writes before a race. Every node in use has a log at its limit, and so cuts off an old delta
+//! for each new one. A young node does not.
 
 use crate::options::{CeilingOptions, RunOptions};
 use crate::workload::Workload;
@@ -19,7 +19,7 @@ const WRITERS: u64 = 2;
 const LOG_KEYS: u64 = 100_000;
 
 /// Writes until the log of a node has stopped growing, and then a quarter as much again, so that
-/// its deletions have reached the compactions.
+/// old epochs are being dropped.
 pub(crate) fn fill_log(node: &NodeProcess, options: &CeilingOptions) -> anyhow::Result<()> {
     if options.young {
         return Ok(());
