@@ -1,5 +1,5 @@
-//! Many writes before a race. Every node in use has a log at its limit, and so cuts off an old delta
-//! for each new one. A young node does not.
+//! Many writes before a race. Every node in use has a log at its limit, and so cuts off an old
+//! delta for each new one. A young node does not.
 
 use crate::options::{CeilingOptions, RunOptions};
 use crate::workload::Workload;

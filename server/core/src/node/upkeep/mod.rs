@@ -98,22 +98,23 @@ impl Node {
 
     /// Does a portion of each job that a shard needs.
     pub(crate) fn work(&mut self, step: Step<'_>) -> Result<(), StorageError> {
+        // Clients can write more than a portion between two steps. The logs would fill the disk.
+        if let Some(before) = self.long_log_bytes {
+            for _ in 0..log_limit::PORTIONS_MAX {
+                let due = self.jobs.shards(Job::CutLog).next();
+                let Some(shard) = due.filter(|_| log_limit::total_bytes(&self.shards) > before) else {
+                    break;
+                };
+                self.do_job(step, shard, Job::CutLog)?;
+            }
+        }
         for job in Job::ALL.into_iter().filter(|job| !job.is_timed()) {
             for shard in self.jobs.next(job) {
                 self.do_job(step, shard, job)?;
             }
         }
-        // Clients can write more than a portion between two steps. The logs would fill the disk.
-        let mut portions = 0..log_limit::PORTIONS_MAX;
-        let before = self.long_log_bytes.take();
-        while let Some(shard) = { self.jobs.shards(Job::CutLog).next() } {
-            let bytes = log_limit::total_bytes(&self.shards);
-            if before.is_none_or(|before| bytes <= before) || portions.next().is_none() {
-                self.long_log_bytes = Some(bytes);
-                break;
-            }
-            self.do_job(step, shard, Job::CutLog)?;
-        }
+        self.long_log_bytes =
+            self.jobs.shards(Job::CutLog).next().map(|_| log_limit::total_bytes(&self.shards));
         Ok(())
     }
 
