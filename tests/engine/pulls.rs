@@ -74,6 +74,26 @@ fn an_idle_cluster_sends_little() {
 }
 
 #[test]
+fn a_damaged_replica_has_no_age_because_its_rebuild_may_lose_deltas() {
+    let mut lab = Lab::new(2);
+    lab.name_members();
+    lab.write(N1, "tags", add(&["b"]));
+    let has_age = |lab: &mut Lab| {
+        lab.tick_all(1_000);
+        lab.exchange_all();
+        lab.members[N1].node.freshness().staleness_ms(ShardId(0), lab.now_ms, |_| true).is_some()
+    };
+    assert!(has_age(&mut lab));
+    lab.damage_cell(N1);
+    assert_eq!(lab.refused(N1, "tags", Operation::Read(ReadRequest::default())), Refusal::Quarantined);
+    assert!(!has_age(&mut lab));
+    let origin = lab.fresh_origin();
+    lab.step(N1, Input::Rebuild { shard: ShardId(0), origin });
+    lab.exchange_all();
+    assert!(has_age(&mut lab));
+}
+
+#[test]
 fn a_quarantined_replica_pulls_nothing_and_reports_an_empty_version_vector() {
     let mut lab = Lab::new(2);
     lab.write(N1, "tags", add(&["b"]));

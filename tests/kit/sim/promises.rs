@@ -159,7 +159,7 @@ impl Simulation {
     }
 
     /// Checks that a node has what it says it has, in one shard after the other. A damaged replica
-    /// answers no reads, so its age does not count.
+    /// answers no reads, and the node gives no age for it.
     pub(super) fn check_freshness(&mut self, at: usize, freshness: &Freshness) -> Result<(), String> {
         let offset = (self.now_us / SECOND) as usize % self.plan.bucket_shards().count();
         let shard = ShardId::at(self.plan.bucket.placement(), offset);
@@ -169,6 +169,7 @@ impl Simulation {
         if !map.serves(node_id(at), shard, self.plan.config.shards)
             || !machine.node.holds(shard)
             || machine.is_out_of_service(shard)
+            || freshness.damaged.contains(&shard)
         {
             return Ok(());
         }

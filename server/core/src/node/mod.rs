@@ -219,6 +219,7 @@ impl Node {
             fresh: FreshDeltas::default(),
         };
         node.shards.ids().for_each(|shard| node.update_jobs(shard));
+        node.shards.iter().for_each(|(shard, state)| node.polls.note_damage(shard, state));
         node.use_map();
         node.readiness = Readiness::new(&node.config, node.membership.data_nodes().next().is_some());
         node.versions.begin(node.membership.map());

@@ -311,6 +311,12 @@ impl Replica {
         self.status != ReplicaStatus::InService
     }
 
+    /// True from a quarantine until the end of the rebuild.
+    pub(crate) fn is_damaged(&self) -> bool {
+        use ReplicaStatus::{InService, Installing, Leaving};
+        !matches!(self.status, InService | Installing { had: None, .. } | Leaving { .. })
+    }
+
     /// True while the rows are being deleted, because other nodes hold the shard.
     pub fn is_leaving(&self) -> bool {
         matches!(self.status, ReplicaStatus::Leaving { .. })

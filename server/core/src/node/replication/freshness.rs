@@ -1,7 +1,7 @@
 //! The age of a node's data, as its polls show it.
 
 use crate::base::id::{NodeId, ShardId};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 
 /// Usual interval between polls to a peer, in milliseconds.
 pub(crate) const POLL_MS: u64 = 500;
@@ -11,6 +11,9 @@ pub(crate) const POLL_MS: u64 = 500;
 pub struct Freshness {
     /// The other members that hold data.
     pub peers: BTreeMap<NodeId, PeerFreshness>,
+    /// The shards that are quarantined or being rebuilt. They have no age: a rebuild may lose
+    /// deltas, and a reader may take the age before its end and the rows after it.
+    pub damaged: BTreeSet<ShardId>,
     /// Number of deltas that no other member has reported: they may exist on this node only.
     pub unconfirmed: u64,
     /// The value of [`crate::node::Node::is_returning`].
@@ -75,6 +78,9 @@ impl Freshness {
     /// includes every write that a holder of the shard acknowledged longer ago. `None` if it is
     /// unknown.
     pub fn staleness_ms(&self, shard: ShardId, now_ms: u64, holds: impl Fn(NodeId) -> bool) -> Option<u64> {
+        if self.damaged.contains(&shard) {
+            return None;
+        }
         let mut oldest_ms = now_ms;
         for peer in self.peers.iter().filter(|(node, _)| holds(**node)).map(|(_, peer)| peer) {
             oldest_ms = oldest_ms.min(peer.covered_ms_of(shard)?);

@@ -28,7 +28,7 @@ use crate::node::shard::{PeerState, Shard, Shards};
 use crate::node::{Node, Now, Output, Step};
 use crate::store::merkle::{self, Tree};
 use crate::store::storage::StorageError;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 /// Number of peers that are polled once in `poll_ms`. With more of them each is polled less often.
@@ -61,6 +61,8 @@ pub(crate) struct Polls {
     /// The polls of peers in this turn, with the wall time of their arrival.
     to_answer: Vec<(NodeId, PollId, PollScope, u64)>,
     pub(crate) peers: BTreeMap<NodeId, PolledPeer>,
+    /// The shards that are quarantined or being rebuilt.
+    damaged: BTreeSet<ShardId>,
     /// Number of deltas that no other holder has reported.
     unconfirmed: u64,
     /// True if the freshness has changed in this turn.
@@ -86,6 +88,7 @@ impl Polls {
             roots_due_ms: 0,
             to_answer: Vec::new(),
             peers: BTreeMap::new(),
+            damaged: BTreeSet::new(),
             unconfirmed: 0,
             has_news: true,
         }
@@ -153,11 +156,18 @@ impl Polls {
         self.has_news |= before != unconfirmed;
     }
 
+    /// Takes note of whether a replica is damaged.
+    pub(crate) fn note_damage(&mut self, shard: ShardId, state: &Shard) {
+        let is_damaged = state.replica.is_damaged();
+        self.has_news |= if is_damaged { self.damaged.insert(shard) } else { self.damaged.remove(&shard) };
+    }
+
     /// Returns the age of this node's data.
     pub(crate) fn freshness(&self, membership: &Membership) -> Freshness {
         let freshness = |node| self.peers.get(&node).map(|peer| peer.freshness.clone()).unwrap_or_default();
         Freshness {
             peers: membership.data_nodes().map(|node| (node, freshness(node))).collect(),
+            damaged: self.damaged.clone(),
             unconfirmed: self.unconfirmed,
             is_returning: membership.coordinator().is_some_and(Coordinator::is_returning),
         }
@@ -313,6 +323,7 @@ impl Node {
         for shard in &self.turn.changed {
             let state = &mut self.shards[*shard];
             self.polls.count_change(state);
+            self.polls.note_damage(*shard, state);
             for (peer, polled) in &mut self.polls.peers {
                 let lagging = &mut polled.freshness.lagging;
                 if lagging.contains_key(shard) && state.has_all_of(*peer) {
