@@ -22,9 +22,15 @@ pub(super) struct Era {
     pub(super) has_rounds: bool,
 }
 
-/// For each cluster, the number of losses that have ended an era, and the epochs of such removals.
+/// The ends of eras.
 #[derive(Default)]
-pub(super) struct EraEnds(BTreeMap<Lineage, (u64, BTreeSet<u64>)>);
+pub(super) struct EraEnds {
+    /// For each cluster, the number of losses that have ended an era, and the epochs of such
+    /// removals.
+    ends: BTreeMap<Lineage, (u64, BTreeSet<u64>)>,
+    /// The node of the last turn, if it had not copied the votes before that turn.
+    pub(super) had_no_vote: Option<NodeId>,
+}
 
 impl Simulation {
     /// Returns the era of a home, by its own map.
@@ -33,14 +39,14 @@ impl Simulation {
         if !has_rounds {
             return Era { lineage, losses: self.promises.losses, removed: removed_ms, has_rounds };
         }
-        let ends = self.redis.homes.ends.0.get(&lineage);
+        let ends = self.redis.homes.era_ends.ends.get(&lineage);
         let removed = ends.and_then(|(_, removals)| removals.range(..=epoch).next_back().copied());
         Era { lineage, losses: ends.map_or(0, |ends| ends.0), removed: removed.unwrap_or(0), has_rounds }
     }
 
     /// True if an era has not ended. A home that is cut off may not know of its end.
     pub(super) fn is_present(&self, at: usize, era: Era) -> bool {
-        let removals = self.redis.homes.ends.0.get(&era.lineage).map(|(_, removals)| removals);
+        let removals = self.redis.homes.era_ends.ends.get(&era.lineage).map(|(_, removals)| removals);
         let is_outvoted = era.has_rounds && removals.and_then(BTreeSet::last) > Some(&era.removed);
         self.era(at, era.has_rounds) == era && !is_outvoted
     }
@@ -58,7 +64,7 @@ impl Simulation {
             .map(|map| map.lineage)
             .collect();
         for lineage in ended {
-            self.redis.homes.ends.0.entry(lineage).or_default().0 += 1;
+            self.redis.homes.era_ends.ends.entry(lineage).or_default().0 += 1;
         }
     }
 
@@ -73,13 +79,21 @@ impl Simulation {
         let before =
             self.decisions.maps_since(map.lineage, map.epoch - 1).next().filter(|it| it.epoch < map.epoch);
         let holders = before.map(|before| self.queue_holders(before));
+        // A holder that removes the only other one has nobody left to ask. Its vote counts as copied
+        // from the same turn on, although it has copied nothing.
+        let lacking = self.redis.homes.era_ends.had_no_vote;
+        let is_uncopied = |node: NodeId| {
+            let pair = BTreeSet::from_iter(lacking.into_iter().chain([node]));
+            pair.len() == 2 && holders.iter().flatten().any(|nodes| *nodes == pair)
+        };
         // The majorities of two maps overlap only if these differ by one holder.
         let is_spared = |node: NodeId| {
             before.is_some_and(|before| self.can_lose(before, node))
+                && !is_uncopied(node)
                 && earlier.clone().all(|map| Some(self.queue_holders(map)) == holders)
         };
         if !removed.all(|(node, _)| is_spared(*node)) {
-            self.redis.homes.ends.0.entry(map.lineage).or_default().1.insert(map.epoch);
+            self.redis.homes.era_ends.ends.entry(map.lineage).or_default().1.insert(map.epoch);
         }
     }
 

@@ -51,7 +51,7 @@ pub(super) struct QueueClients {
     switched_us: BTreeMap<HomeName, u64>,
     /// True once a row of a log was unreadable. A rebuild then applies the deltas before it.
     pub(super) has_damaged_log: bool,
-    pub(super) ends: EraEnds,
+    pub(super) era_ends: EraEnds,
     eras: BTreeMap<Era, EraKeys>,
     open: Vec<OpenRequest>,
     /// Number of tasks and of locks that clients have asked for.
@@ -122,6 +122,8 @@ impl Simulation {
     /// Adds the requests of clients to some turns, and lets the replies to earlier ones leave.
     pub(in super::super) fn use_queue_database(&mut self, at: usize, has_tick: bool) -> Result<(), String> {
         let machine = &self.machines[at];
+        let has_no_vote = || machine.vote(self.queue_shard()).is_none_or(|vote| vote.copied_at.is_none());
+        self.redis.homes.era_ends.had_no_vote = (self.options.queues && has_no_vote()).then(|| node_id(at));
         self.redis.homes.open.retain_mut(|open| match open.awaits {
             _ if open.home.0 != at => true,
             _ if open.home.1 != machine.run => false,
