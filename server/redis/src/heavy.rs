@@ -9,7 +9,7 @@ use crate::table::Action;
 use meridian_core::types::Refusal;
 use std::time::Duration;
 
-/// Time from which a step counts as long.
+/// Time from which a unit counts as long.
 const LONG_TIME: Duration = Duration::from_millis(100);
 /// Maximum number of bytes of a key that an operator is shown.
 const NAMED_KEY_BYTES_MAX: usize = 128;
@@ -58,5 +58,20 @@ impl HeavyUnit {
             took,
             limit,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_of_few_rows_is_named_from_100_ms_on() {
+        let set = Command::new(3, ["SET", "key", "value"].map(Vec::from).into()).unwrap();
+        let (commands, budget) = ([set.clone(), set], Budget::new(1_000, 1_000));
+        let named = |ms| HeavyUnit::of(&commands, &budget, None, Duration::from_millis(ms));
+        assert!(named(99).is_none());
+        let unit = named(100).unwrap();
+        assert_eq!((&*unit.command, unit.database, &*unit.key), ("MULTI with SET", 3, "key"));
     }
 }

@@ -26,6 +26,7 @@ use meridian_core::node::QueueDraft;
 use meridian_core::query::plain_key::{KeyMark, PlainKey};
 use meridian_core::types::Refusal;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -258,7 +259,7 @@ impl Run {
         let mut rows = 0;
         let mut bytes = 0;
         let mut script_time = Duration::ZERO;
-        let began = Instant::now();
+        let mut unit_began = Instant::now();
         while rows < STEP_ROWS_MAX && bytes < STEP_BYTES_MAX && self.reply_bytes < REPLY_BYTES_MAX {
             let free = self.free_bytes();
             let Run { job: Job { units, terms, shards }, written, shed, script_time_max, .. } = self;
@@ -297,9 +298,10 @@ impl Run {
             rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
             bytes += size;
             script_time += call.script_time.taken;
-            if unit.writes() && (rows >= STEP_ROWS_MAX || !script_time.is_zero() || outcome.is_err()) {
-                let error = outcome.as_ref().err();
-                self.heavy.extend(HeavyUnit::of(unit.commands(), &call.budget, error, began.elapsed()));
+            if unit.writes() {
+                let now = Instant::now();
+                let took = now - mem::replace(&mut unit_began, now);
+                self.heavy.extend(HeavyUnit::of(unit.commands(), &call.budget, outcome.as_ref().err(), took));
             }
             match outcome {
                 _ if longer.is_some() && call.budget.is_exceeded => self.decided = longer,
