@@ -67,8 +67,8 @@ pub fn command() -> Command {
                 .value_name("PORT")
                 .value_parser(value_parser!(u16).range(1..=i64::from(HTTP_BASE_MAX)))
                 .help(
-                    "HTTP port of the first node; the others use the next ports \
-                     [default: 7480, or the next free ports]",
+                    "HTTP port of the first node; the others use the next ports. A node's peer port is \
+                     100 higher, and its Redis port 200 [default: 7480, or the next free ports]",
                 ),
         )
         .arg(
