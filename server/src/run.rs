@@ -406,6 +406,7 @@ impl Supervisor {
                 }
                 _ = ticks.tick() => {
                     self.tick();
+                    self.rocks.choose_indexes_in_background();
                     if self.service.peers.has_met_untagged() && self.service.node.published().replicas.origins_max() == 0 {
                         tracing::info!("the cluster hashes no tags: restarting to join it");
                         return StopReason::Untagged;

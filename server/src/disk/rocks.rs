@@ -8,14 +8,16 @@
 //!   which quarantines the replica. Every other failure is [`StorageError::Io`], which stops the
 //!   process.
 //!
-//! `options` has the options, `reading` reads rows, `row_cache` caches them, `announced` writes
-//! them, `waiting` notices a slow disk, `usage` estimates sizes, `old_epochs` drops old parts of
-//! the log, `torn` finds what a power failure has left, and `damaged` reads a damaged database.
+//! `options` and `head_indexes` choose the options, `reading` reads rows, `row_cache` caches them,
+//! `announced` writes them, `waiting` notices a slow disk, `usage` estimates sizes, `old_epochs`
+//! drops old parts of the log, `torn` finds what a power failure has left, and `damaged` reads a
+//! damaged database.
 
 pub mod damaged;
 pub mod announced;
 pub mod old_epochs;
 mod epoch_filter;
+mod head_indexes;
 mod options;
 mod row_ring;
 mod row_cache;
@@ -31,6 +33,7 @@ pub use usage::SpaceUsage;
 pub use waiting::{has_missed, take_waited};
 
 use epoch_filter::EpochFilter;
+use head_indexes::HeadIndexes;
 use meridian_core::base::placement_name::PlacementName;
 use meridian_core::store::storage::{
     Batch, Disk, DiskSnapshot, Look, Read, Space, Storage, StorageError, Visit,
@@ -93,6 +96,7 @@ struct Inner {
     meter: UsageMeter,
     pace: ReadPace,
     epoch_filter: EpochFilter,
+    head_indexes: HeadIndexes,
 }
 
 impl Rocks {
@@ -437,6 +441,7 @@ impl Inner {
             meter: UsageMeter::default(),
             pace: ReadPace::default(),
             epoch_filter: EpochFilter::default(),
+            head_indexes: HeadIndexes::new(sizes.blocks_bytes()),
         }
     }
 

@@ -10,7 +10,7 @@
 //! | hash index within a block | It finds a row without a search. |
 //! | larger blocks outside the heads | Scans need fewer index entries. |
 //! | one block cache, with indexes and filters | One number limits the memory. |
-//! | partitioned indexes and filters | A miss reads one partition, however large the table is. |
+//! | partitioned indexes and filters | A miss reads one partition, however large the table is. [Heads](super::head_indexes) get whole ones while they fit. |
 //! | small tables and compactions | A compaction fits into the reserve of the disk. |
 //! | `bytes_per_sync` | Writes reach the disk without bursts. |
 //! | two background jobs | A node is tuned for two cores. |
@@ -19,9 +19,9 @@ use super::epoch_filter::EpochFilter;
 use crate::file_limit::FILES;
 use meridian_core::store::storage::Space;
 use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamily,
-    ColumnFamilyDescriptor, CompactOptions, DBCompressionType, DBRecoveryMode, DBWithThreadMode,
-    DataBlockIndexType, ErrorKind, LogLevel, Options, SingleThreaded, WriteBufferManager,
+    BlockBasedIndexType, BlockBasedOptions, BlockBasedTablePinningTier, BottommostLevelCompaction, Cache,
+    ColumnFamily, ColumnFamilyDescriptor, CompactOptions, DBCompressionType, DBRecoveryMode,
+    DBWithThreadMode, DataBlockIndexType, ErrorKind, LogLevel, Options, SingleThreaded, WriteBufferManager,
 };
 use std::fs;
 use std::io;
@@ -111,8 +111,11 @@ impl Sizes {
     }
 
     pub(super) fn cache(self) -> Cache {
-        let bytes = self.cache_bytes - self.rows_bytes();
-        Cache::new_hyper_clock_cache(bytes.max(CACHE_BYTES_MIN), 0)
+        Cache::new_hyper_clock_cache(self.blocks_bytes(), 0)
+    }
+
+    pub(super) fn blocks_bytes(self) -> usize {
+        (self.cache_bytes - self.rows_bytes()).max(CACHE_BYTES_MIN)
     }
 
     pub(super) fn rows_bytes(self) -> usize {
@@ -263,6 +266,7 @@ fn family_options(space: Space, sizes: Sizes, cache: &Cache) -> Options {
     let options = Options::default().get_options_from_string(UNCACHE_DELETED);
     let mut options = options.expect("RocksDB knows its own option");
     if space == Space::Head {
+        blocks.set_unpartitioned_pinning_tier(BlockBasedTablePinningTier::All);
         blocks.set_block_size(HEAD_BLOCK_BYTES);
         blocks.set_block_restart_interval(HEAD_RESTART_ROWS);
     }

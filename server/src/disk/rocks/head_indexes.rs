@@ -1,0 +1,117 @@
+//! The choice between whole and partitioned indexes and filters for new tables of heads.
+//!
+//! Whole ones stay in the cache of blocks for as long as their table exists, and take about 3 bytes
+//! a key. A read that misses the cache of rows then loads only its block. With partitions it looks
+//! up, and often loads, two more. Once whole ones take their share, new tables get partitions.
+
+use super::Rocks;
+use meridian_core::store::storage::{Space, StorageError};
+use rocksdb::properties;
+use std::sync::Mutex;
+
+/// Maximum bytes of whole indexes and filters, however large the cache is. A node that starts
+/// again with a smaller cache still holds those of its older tables.
+const WHOLE_BYTES_MAX: usize = 64 << 20;
+const WHOLE: &str = "{index_type=kBinarySearch;partition_filters=false}";
+const PARTITIONED: &str = "{index_type=kTwoLevelIndexSearch;partition_filters=true}";
+
+/// The state of that choice. A database opens with partitions.
+pub(super) struct HeadIndexes {
+    /// Bytes that cannot leave the cache, from which on new tables get partitions.
+    pinned_bytes_max: usize,
+    last: Mutex<IndexChoice>,
+}
+
+#[derive(Default)]
+struct IndexChoice {
+    is_whole: bool,
+    /// RocksDB's number for the set of tables for which the choice was made.
+    tables: Option<u64>,
+}
+
+impl HeadIndexes {
+    /// Creates the state for a cache of blocks of this size.
+    pub(super) fn new(blocks_bytes: usize) -> HeadIndexes {
+        HeadIndexes { pinned_bytes_max: WHOLE_BYTES_MAX.min(blocks_bytes / 2), last: Mutex::default() }
+    }
+}
+
+impl Rocks {
+    /// Chooses the indexes of the next tables of heads, on a thread of the runtime that may wait for
+    /// the disk. After a failure it tries again when the tables have changed.
+    pub(crate) fn choose_indexes_in_background(&self) {
+        let rocks = self.clone();
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = rocks.choose_indexes() {
+                tracing::error!(%error, "cannot choose the indexes of new tables");
+            }
+        });
+    }
+
+    fn choose_indexes(&self) -> Result<(), StorageError> {
+        let inner = &*self.0;
+        // An earlier call still waits for the disk.
+
+        let Ok(mut last) = inner.head_indexes.last.try_lock() else { return Ok(()) };
+        let heads = inner.family(Space::Head);
+        let tables = inner.db.property_int_value_cf(heads, properties::CURRENT_SUPER_VERSION_NUMBER);
+        let tables = tables.map_err(|error| inner.other_error(&error))?;
+        // Counting the pinned bytes walks through the whole cache.
+        if last.tables == tables {
+            return Ok(());
+        }
+        last.tables = tables;
+        let is_whole = inner.cache.get_pinned_usage() < inner.head_indexes.pinned_bytes_max;
+        if is_whole != last.is_whole {
+            let options = [("block_based_table_factory", if is_whole { WHOLE } else { PARTITIONED })];
+            inner.db.set_options_cf(heads, &options).map_err(|error| inner.other_error(&error))?;
+            last.is_whole = is_whole;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use meridian_core::store::storage::{Batch, Read as _};
+    use rocksdb::perf::{PerfContext, PerfMetric};
+
+    const CACHE_BYTES: usize = 1 << 20;
+
+    #[test]
+    fn a_read_loads_one_block_until_whole_indexes_take_their_share_of_the_cache() {
+        let directory = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(directory.path(), CACHE_BYTES).unwrap();
+        // Writes a table. Returns the bytes that stay in the cache, and the blocks that a read loads.
+        let write = |table: u8, rows: u32| {
+            rocks.choose_indexes().unwrap();
+            let mut batch = Batch::default();
+            (0..rows).for_each(|row| batch.put(Space::Head, key(table, row), vec![7; 50]));
+            rocks.write_batch(&batch).unwrap();
+            // A table that was only flushed keeps its partitions in the cache too.
+            rocks.0.db.compact_range_cf(rocks.0.family(Space::Head), Some([table]), Some([table + 1]));
+            (rocks.0.cache.get_pinned_usage(), blocks_read(&rocks, &key(table, rows / 2)))
+        };
+        let (pinned, blocks) = write(0, 200_000);
+        assert!(pinned >= CACHE_BYTES / 4 && blocks == 1, "{pinned} bytes, {blocks} blocks");
+        write(1, 50_000);
+        assert!(!rocks.0.head_indexes.last.lock().unwrap().is_whole);
+        drop(rocks);
+        // Opening a table reads all its partitions, but they do not stay.
+        let later = Rocks::open(directory.path(), CACHE_BYTES).unwrap().0.cache.get_pinned_usage();
+        assert!((pinned / 2..pinned + 16_384).contains(&later), "{pinned} bytes, then {later}");
+    }
+
+    fn key(table: u8, row: u32) -> Vec<u8> {
+        [&[table][..], &row.to_be_bytes()].concat()
+    }
+
+    fn blocks_read(rocks: &Rocks, key: &[u8]) -> u64 {
+        // The first read of a thread turns RocksDB's counts on.
+        rocks.get(Space::Meta, b"absent").unwrap();
+        let before = PerfContext::default().metric(PerfMetric::BlockReadCount);
+        assert!(rocks.get(Space::Head, key).unwrap().is_some());
+        PerfContext::default().metric(PerfMetric::BlockReadCount) - before
+    }
+}
