@@ -110,7 +110,7 @@ metrics! {
     turns: Counter = "meridian_turns_total", "Turns of the driver with at least one request";
     turn_requests: Histogram = "meridian_turn_requests", "Requests in a turn of the driver";
     turn_seconds: Histogram = "meridian_turn_seconds",
-        "Seconds for a turn of the driver, during which all other writes wait";
+        "Seconds that the node takes for one group of writes, during which all others wait";
     sync_seconds: Histogram = "meridian_sync_seconds", "Seconds for a sync of the write-ahead log";
     cold_reads: Counter = "meridian_cold_reads_total",
         "Times that a thread of its own has fetched rows from a slow disk";
@@ -171,7 +171,7 @@ metrics! {
     corruptions: Gauge = "meridian_database_corruptions",
         "Reads and writes of the database that found damage since the start";
     log_bytes: Gauge = "meridian_log_bytes",
-        "Bytes of deltas in the logs of the shards that have been counted";
+        "Bytes of deltas in the log. After a crash it starts at 0, until the node has counted them again";
     deltas_cut: Counter = "meridian_log_cut_deltas_total", "Deltas removed from the logs";
     repairs: Counter = "meridian_repairs_total", "Repairs that changed a replica of this node";
     repairs_aborted: Counter = "meridian_repairs_aborted_total",

@@ -11,7 +11,7 @@ use crate::codec;
 use crate::command::Command;
 use crate::commands::streams::groups;
 use crate::error::Error;
-use crate::heavy::HeavyUnit;
+use crate::heavy::{HeavyUnit, UnitTime};
 use crate::lua::{self, ScriptTime};
 use crate::rehearsal::Rehearsal;
 use crate::reply::Reply;
@@ -176,7 +176,7 @@ pub struct Run {
     pub script_time_max: Duration,
     /// Maximum number of rows of a unit that writes.
     pub rows_max: usize,
-    /// The units of the last step of which an operator should know.
+    /// The units of the last step of which an operator may have to know.
     pub heavy: Vec<HeavyUnit>,
     /// The numbers that stand for queue databases in scripts, COPY and MOVE.
     pub aliases: QueueAliases,
@@ -294,14 +294,17 @@ impl Run {
             {
                 self.flushed_by_scripts |= call.flushed;
             }
+            let unit_rows = rows_max - call.budget.rows;
             // A write costs about as much as a few reads.
-            rows += (rows_max - call.budget.rows).saturating_add(if call.has_written { 3 } else { 1 });
+            rows += unit_rows.saturating_add(if call.has_written { 3 } else { 1 });
             bytes += size;
             script_time += call.script_time.taken;
             if unit.writes() {
-                let now = Instant::now();
-                let took = now - mem::replace(&mut unit_began, now);
-                self.heavy.extend(HeavyUnit::of(unit.commands(), &call.budget, outcome.as_ref().err(), took));
+                let ended = Instant::now();
+                // A round also waits for other nodes, which holds up no other database.
+                let is_large = (unit_rows >= STEP_ROWS_MAX || size >= STEP_BYTES_MAX) && !self.is_in_rounds;
+                let time = UnitTime { began: mem::replace(&mut unit_began, ended), ended, is_large };
+                self.heavy.extend(HeavyUnit::of(unit.commands(), &call.budget, outcome.as_ref().err(), time));
             }
             match outcome {
                 _ if longer.is_some() && call.budget.is_exceeded => self.decided = longer,

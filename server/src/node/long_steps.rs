@@ -8,6 +8,7 @@ use meridian_core::node::{HomeReminder, LONG_ROUND_MS};
 use meridian_redis::heavy::HeavyUnit;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 /// Time after which a round no longer keeps the role of a home, in milliseconds. No script may take
 /// as long, so the driver probably hangs.
@@ -52,9 +53,10 @@ impl LongSteps {
         }
     }
 
-    /// Logs and counts a unit.
+    /// Logs and counts a unit that has just become durable, unless it was quick.
     pub(crate) fn report(&self, unit: HeavyUnit, metrics: &Metrics) {
-        let HeavyUnit { command, database, key, took, limit } = unit;
+        let Some(took) = unit.notable_time(Instant::now()) else { return };
+        let HeavyUnit { command, database, key, limit, .. } = unit;
         let (took_ms, now_ms) = (took.as_millis() as u64, clock::mono_ms());
         let Some(limit) = limit else {
             metrics.redis_long_commands.increment(1);
