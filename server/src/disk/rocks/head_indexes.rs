@@ -37,8 +37,8 @@ impl HeadIndexes {
 }
 
 impl Rocks {
-    /// Chooses the indexes of the next tables of heads, on a thread of the runtime that may wait for
-    /// the disk. After a failure it tries again when the tables have changed.
+    /// Chooses the indexes of the next tables of heads, on a thread that may wait for the disk.
+    /// After a failure it tries again when the tables have changed.
     pub(crate) fn choose_indexes_in_background(&self) {
         let rocks = self.clone();
         tokio::task::spawn_blocking(move || {
@@ -51,7 +51,6 @@ impl Rocks {
     fn choose_indexes(&self) -> Result<(), StorageError> {
         let inner = &*self.0;
         // An earlier call still waits for the disk.
-
         let Ok(mut last) = inner.head_indexes.last.try_lock() else { return Ok(()) };
         let heads = inner.family(Space::Head);
         let tables = inner.db.property_int_value_cf(heads, properties::CURRENT_SUPER_VERSION_NUMBER);
@@ -83,7 +82,7 @@ mod tests {
     fn a_read_loads_one_block_until_whole_indexes_take_their_share_of_the_cache() {
         let directory = tempfile::tempdir().unwrap();
         let rocks = Rocks::open(directory.path(), CACHE_BYTES).unwrap();
-        // Writes a table. Returns the bytes that stay in the cache, and the blocks that a read loads.
+        // Writes a table. Returns the pinned bytes, and the blocks that a read loads.
         let write = |table: u8, rows: u32| {
             rocks.choose_indexes().unwrap();
             let mut batch = Batch::default();

@@ -10,7 +10,7 @@
 //! | hash index within a block | It finds a row without a search. |
 //! | larger blocks outside the heads | Scans need fewer index entries. |
 //! | one block cache, with indexes and filters | One number limits the memory. |
-//! | partitioned indexes and filters | A miss reads one partition, however large the table is. [Heads](super::head_indexes) get whole ones while they fit. |
+//! | partitioned indexes and filters | A miss reads one partition. But see [`super::head_indexes`]. |
 //! | small tables and compactions | A compaction fits into the reserve of the disk. |
 //! | `bytes_per_sync` | Writes reach the disk without bursts. |
 //! | two background jobs | A node is tuned for two cores. |

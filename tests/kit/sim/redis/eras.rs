@@ -79,8 +79,8 @@ impl Simulation {
         let before =
             self.decisions.maps_since(map.lineage, map.epoch - 1).next().filter(|it| it.epoch < map.epoch);
         let holders = before.map(|before| self.queue_holders(before));
-        // A holder that removes the only other one has nobody left to ask. Its vote counts as copied
-        // from the same turn on, although it has copied nothing.
+        // A holder that removes the only other one has nobody left to ask. Its vote counts as
+        // copied from the same turn on, although it has copied nothing.
         let lacking = self.redis.homes.era_ends.had_no_vote;
         let is_uncopied = |node: NodeId| {
             let pair = BTreeSet::from_iter(lacking.into_iter().chain([node]));
