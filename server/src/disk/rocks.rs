@@ -226,6 +226,16 @@ impl Rocks {
         self.0.db.latest_sequence_number()
     }
 
+    /// Chooses the indexes of the next tables of heads, on a thread that may wait for the disk.
+    pub(crate) fn choose_indexes_in_background(&self) {
+        let inner = Arc::clone(&self.0);
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = inner.head_indexes.choose(&inner.db, &inner.cache) {
+                tracing::error!(%error, "cannot choose the indexes of new tables");
+            }
+        });
+    }
+
     /// True if the latest reads have waited for the disk.
     pub fn is_slow(&self) -> bool {
         self.0.pace.is_slow()

@@ -4,9 +4,9 @@
 //! a key. A read that misses the cache of rows then loads only its block. With partitions it looks
 //! up, and often loads, two more. Once whole ones take their share, new tables get partitions.
 
-use super::Rocks;
-use meridian_core::store::storage::{Space, StorageError};
-use rocksdb::properties;
+use super::options::{Db, family};
+use meridian_core::store::storage::Space;
+use rocksdb::{Cache, Error, properties};
 use std::sync::Mutex;
 
 /// Maximum bytes of whole indexes and filters, however large the cache is. A node that starts
@@ -34,36 +34,23 @@ impl HeadIndexes {
     pub(super) fn new(blocks_bytes: usize) -> HeadIndexes {
         HeadIndexes { pinned_bytes_max: WHOLE_BYTES_MAX.min(blocks_bytes / 2), last: Mutex::default() }
     }
-}
 
-impl Rocks {
-    /// Chooses the indexes of the next tables of heads, on a thread that may wait for the disk.
-    /// After a failure it tries again when the tables have changed.
-    pub(crate) fn choose_indexes_in_background(&self) {
-        let rocks = self.clone();
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = rocks.choose_indexes() {
-                tracing::error!(%error, "cannot choose the indexes of new tables");
-            }
-        });
-    }
-
-    fn choose_indexes(&self) -> Result<(), StorageError> {
-        let inner = &*self.0;
+    /// Chooses the indexes of the next tables. After a failure it tries again when the tables have
+    /// changed.
+    pub(super) fn choose(&self, db: &Db, cache: &Cache) -> Result<(), Error> {
         // An earlier call still waits for the disk.
-        let Ok(mut last) = inner.head_indexes.last.try_lock() else { return Ok(()) };
-        let heads = inner.family(Space::Head);
-        let tables = inner.db.property_int_value_cf(heads, properties::CURRENT_SUPER_VERSION_NUMBER);
-        let tables = tables.map_err(|error| inner.other_error(&error))?;
+        let Ok(mut last) = self.last.try_lock() else { return Ok(()) };
+        let heads = family(db, Space::Head);
+        let tables = db.property_int_value_cf(heads, properties::CURRENT_SUPER_VERSION_NUMBER)?;
         // Counting the pinned bytes walks through the whole cache.
         if last.tables == tables {
             return Ok(());
         }
         last.tables = tables;
-        let is_whole = inner.cache.get_pinned_usage() < inner.head_indexes.pinned_bytes_max;
+        let is_whole = cache.get_pinned_usage() < self.pinned_bytes_max;
         if is_whole != last.is_whole {
             let options = [("block_based_table_factory", if is_whole { WHOLE } else { PARTITIONED })];
-            inner.db.set_options_cf(heads, &options).map_err(|error| inner.other_error(&error))?;
+            db.set_options_cf(heads, &options)?;
             last.is_whole = is_whole;
         }
         Ok(())
@@ -73,6 +60,7 @@ impl Rocks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disk::rocks::Rocks;
     use meridian_core::store::storage::{Batch, Read as _};
     use rocksdb::perf::{PerfContext, PerfMetric};
 
@@ -84,7 +72,7 @@ mod tests {
         let rocks = Rocks::open(directory.path(), CACHE_BYTES).unwrap();
         // Writes a table. Returns the pinned bytes, and the blocks that a read loads.
         let write = |table: u8, rows: u32| {
-            rocks.choose_indexes().unwrap();
+            rocks.0.head_indexes.choose(&rocks.0.db, &rocks.0.cache).unwrap();
             let mut batch = Batch::default();
             (0..rows).for_each(|row| batch.put(Space::Head, key(table, row), vec![7; 50]));
             rocks.write_batch(&batch).unwrap();
