@@ -4,8 +4,9 @@
 use anyhow::{Result, ensure};
 use meridian_harness::conditions::{self, SLOW_READ, Size};
 use meridian_harness::resp::Frame;
-use meridian_harness::{Cluster, NodeProcess, Scratch};
+use meridian_harness::{Cluster, NodeProcess, Scratch, wait_until};
 use serde_json::json;
+use std::fs;
 use std::time::Duration;
 
 /// Number of keys that each kind of request uses.
@@ -85,6 +86,24 @@ fn other_threads_fetch_the_rows_of_reads_writes_scripts_and_deltas() -> Result<(
             );
         }
     }
+    Ok(())
+}
+
+#[test]
+fn a_running_node_gives_new_tables_of_heads_whole_indexes() -> Result<()> {
+    let scratch = Scratch::new("whole-indexes");
+    let node = NodeProcess::start(scratch.path(), &[])?;
+    // RocksDB writes its options into a new file whenever they change.
+    let options = || {
+        let files = fs::read_dir(node.data().join("db")).expect("the database is there").flatten();
+        let files = files.filter(|file| file.file_name().to_string_lossy().starts_with("OPTIONS"));
+        files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect::<String>()
+    };
+    let is_whole = |section: &str| {
+        section.starts_with(r#"TableOptions/BlockBasedTable "head"]"#)
+            && section.contains("partition_filters=false")
+    };
+    wait_until(|| options().split('[').any(is_whole), options);
     Ok(())
 }
 

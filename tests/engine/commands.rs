@@ -9,6 +9,7 @@ use meridian_redis::reply::{Protocol, Reply};
 use meridian_redis::terms::Terms;
 use meridian_tests::lab::{Lab, Nobody, config};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 /// Runs commands, which `;` separates, in one step. Returns the last reply, and the numbers of
 /// reads, scans, scanned rows and written rows.
@@ -27,6 +28,11 @@ fn measure_all(lab: &mut Lab, at: usize, lines: &str) -> ((Reply, [usize; 4]), u
 /// Like [`measure_all`], with the reply to the whole MULTI, which may be an error. The lines may
 /// begin with `SELECT 16`.
 pub(crate) fn attempt(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 4], u64) {
+    let (mut run, cost, allocations) = run_multi(lab, at, lines);
+    (run.replies.pop().expect("a reply"), cost, allocations)
+}
+
+fn run_multi(lab: &mut Lab, at: usize, lines: &str) -> (Run, [usize; 4], u64) {
     let (database, lines) = lines.strip_prefix("SELECT 16;").map_or((0, lines), |rest| (16, rest));
     let command =
         |line: &str| Command::new(database, line.split_whitespace().map(|word| word.into()).collect());
@@ -46,11 +52,7 @@ pub(crate) fn attempt(lab: &mut Lab, at: usize, lines: &str) -> (Reply, [usize; 
     assert_eq!(run.next(), Next::End, "{lines:.80}");
     let (cost, written) = (disk.cost.get(), member.node.clone().end_turn().batch.len());
     lab.step(at, Input::Round);
-    (
-        run.replies.pop().expect("a reply"),
-        [cost.gets, cost.scans, cost.rows_visited, written],
-        allocations.count_total,
-    )
+    (run, [cost.gets, cost.scans, cost.rows_visited, written], allocations.count_total)
 }
 
 pub(crate) fn say(lab: &mut Lab, at: usize, lines: &str) -> String {
@@ -89,6 +91,19 @@ pub(crate) fn counted(count: usize, config: Config) -> Lab {
     lab.purge();
     lab.works = false;
     lab
+}
+
+#[test]
+fn a_write_of_many_bytes_or_rows_is_timed_until_it_is_durable() {
+    let (lab, value) = (&mut counted(1, config()), "v".repeat(600_000));
+    let members: String = (0..2_000).map(|number| format!(" {number}")).collect();
+    let slow_sync = Duration::from_secs(3_600);
+    let mut is_timed = |lines: &str| {
+        let (run, ..) = run_multi(lab, 0, lines);
+        run.heavy.iter().any(|unit| unit.notable_time(Instant::now() + slow_sync) >= Some(slow_sync))
+    };
+    assert!(is_timed(&format!("SET a {value}; SET b {value}")) && is_timed(&format!("SADD set {members}")));
+    assert!(!is_timed(&format!("SET a {value}; SADD set a b c")));
 }
 
 #[test]

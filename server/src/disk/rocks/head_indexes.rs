@@ -90,6 +90,26 @@ mod tests {
         assert!((pinned / 2..pinned + 16_384).contains(&later), "{pinned} bytes, then {later}");
     }
 
+    #[test]
+    fn a_damaged_whole_index_is_found_when_the_database_opens() {
+        let directory = tempfile::tempdir().unwrap();
+        let rocks = Rocks::open(directory.path(), CACHE_BYTES).unwrap();
+        rocks.0.head_indexes.choose(&rocks.0.db, &rocks.0.cache).unwrap();
+        let mut batch = Batch::default();
+        (0..20_000).for_each(|row| batch.put(Space::Head, key(0, row), vec![7; 50]));
+        rocks.write_batch(&batch).unwrap();
+        rocks.flush().unwrap();
+        let table = directory.path().join(&rocks.0.db.live_files().unwrap()[0].name[1..]);
+        drop(rocks);
+        // A table ends with its index, and about 1,200 bytes of properties.
+        let mut bytes = std::fs::read(&table).unwrap();
+        let in_index = bytes.len() - 3_000;
+        bytes[in_index] ^= 0x10;
+        std::fs::write(&table, bytes).unwrap();
+        let error = Rocks::open(directory.path(), CACHE_BYTES).err().expect("the table cannot be opened");
+        assert!(error.is_damage && error.message.contains("checksum mismatch"), "{error}");
+    }
+
     fn key(table: u8, row: u32) -> Vec<u8> {
         [&[table][..], &row.to_be_bytes()].concat()
     }
