@@ -1,5 +1,7 @@
 //! A comparison of two binaries of Meridian, to see what a change costs.
 
+mod writing_thread;
+
 use crate::http::Connection;
 use crate::load::Driver;
 use crate::options::{BaselineOptions, RunOptions};
@@ -42,6 +44,7 @@ pub(crate) fn run(both: &BaselineOptions) -> anyhow::Result<()> {
             })
         })?;
     }
+    report.race(|directory| writing_thread::run(both, directory))?;
     report.detail("old_version", &*old);
     report.finish(&format!("The old binary is {old}. A ratio below 1 means that the new one is slower.\n"))
 }

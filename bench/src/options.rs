@@ -219,6 +219,8 @@ pub(crate) enum Part {
     RedisRegion,
     /// Commands on sorted sets, lists and streams beside SET at one node, with the same program.
     RedisTypes,
+    /// Pipelined SETs at a node whose log is full and at a young one, with the same program.
+    FullLog,
 }
 
 impl PeerOptions {

@@ -61,6 +61,7 @@ pub(crate) fn run(peers: &PeerOptions) -> anyhow::Result<()> {
             Part::RedisPort => redis_port::one_node(peers, directory, redis_path),
             Part::RedisRegion => redis_port::region(options, directory, redis_path),
             Part::RedisTypes => redis_port::types(peers, directory, redis_path),
+            Part::FullLog => redis_port::full_log(options, directory, redis_path),
         })?;
     }
     let [redis, etcd] = [&redis, &etcd].map(|program| program.as_ref().map(|found| &*found.version));

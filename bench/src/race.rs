@@ -8,6 +8,7 @@ mod grpc;
 mod processor;
 pub(crate) mod ageing;
 pub(crate) mod clients;
+pub(crate) mod driver;
 pub(crate) mod redis;
 pub(crate) mod summary;
 pub(crate) mod servers;

@@ -126,6 +126,27 @@ pub(super) fn types(
     Ok(vec![race::run("ordered types", options.rounds, &entrants)?])
 }
 
+/// Measures a node whose log is full beside a young one. Too many rounds fill that log too.
+pub(super) fn full_log(
+    options: &CeilingOptions,
+    directory: &Path,
+    redis: Option<&Path>,
+) -> anyhow::Result<Vec<Standing>> {
+    let load = CommandLoad { program: &benchmark(redis)?, options, command: "SET", pipeline: PIPELINE };
+    let start = |name| servers::redis_node(&options.bin, &directory.join(name));
+    let (full, young) = (start("full")?, start("young")?);
+    ageing::fill_log(&full, options)?;
+    let mut servers = Vec::new();
+    for (name, node) in [("full log", &full), ("young", &young)] {
+        load.prepare(node.redis(), Duration::ZERO)?;
+        servers.push(NamedServer { name, address: Some(node.redis()), processes: vec![node.process()?] });
+    }
+    let standing = load.race("", &servers)?;
+    let [full, young] = [full.metric("meridian_log_bytes")?, young.metric("meridian_log_bytes")?];
+    ensure!(young < full / 10 * 9, "the log of the young node has filled: use fewer or shorter rounds");
+    Ok(vec![standing])
+}
+
 /// Returns the `redis-benchmark` beside a Redis.
 fn benchmark(redis: Option<&Path>) -> anyhow::Result<PathBuf> {
     Ok(redis.context("cannot find Redis: name it with --redis")?.with_file_name("redis-benchmark"))
