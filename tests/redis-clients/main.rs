@@ -3,6 +3,7 @@
 //! A workload gets two addresses in `REDIS_A` and `REDIS_B`. With `REDIS_LAG=0` it may not wait
 //! between a write at one and a read at the other.
 
+mod applications;
 mod backlogs;
 mod jobs;
 mod outages;
