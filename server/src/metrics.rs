@@ -99,6 +99,10 @@ metrics! {
         "Redis commands, MULTIs and scripts that have held up this node's other writes for over 100 ms";
     redis_limits_reached: Counter = "meridian_redis_limits_reached_total",
         "Redis commands, MULTIs and scripts that were undone here at a limit of time, rows or bytes";
+    redis_values_refused: Counter = "meridian_redis_values_refused_total",
+        "Redis commands of this node's clients that were refused because a value is too large";
+    redis_news_breaks: Counter = "meridian_redis_news_breaks_total",
+        "Times that this node has lost track of changes, closed its keyspace subscribers and dropped its clients' caches";
     waiting_clients: Gauge = "meridian_waiting_clients",
         "Clients of this node, over HTTP or Redis, that wait for an element of a list, sorted set or stream";
     rights_waits: Counter = "meridian_rights_waits_total",

@@ -24,7 +24,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 128] = [
+pub const FAULTS: [(&str, Fault); 129] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -96,6 +96,7 @@ pub const FAULTS: [(&str, Fault); 128] = [
     ("wipe-keeps-totals", Fault::Engine(Bug::WipeKeepsTotals)),
     ("register-converted", Fault::Engine(Bug::RegisterConverted)),
     ("early-publication", Fault::Engine(Bug::EarlyPublication)),
+    ("repair-untold", Fault::Engine(Bug::RepairUntold)),
     ("increment-sets-score", Fault::Engine(Bug::IncrementSetsScore)),
     ("increment-unrounded", Fault::Engine(Bug::IncrementUnrounded)),
     ("score-keeps-increments", Fault::Engine(Bug::ScoreKeepsIncrements)),
@@ -198,6 +199,7 @@ impl Fault {
                     | Bug::UndoKeepsWrites
                     | Bug::WipeKeepsTotals
                     | Bug::EarlyPublication
+                    | Bug::RepairUntold
                     | Bug::IncrementSetsScore
                     | Bug::IncrementUnrounded
                     | Bug::ScoreKeepsIncrements

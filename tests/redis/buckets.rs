@@ -84,10 +84,67 @@ fn redis_and_http_see_the_same_values() {
     assert_eq!(send(node, "PUT", "kv/redis-0/hash", "plain").status, 204);
     converge();
     expect(&mut connection, r#"GET hash -> "plain""#);
-    let refused = send(node, "PUT", "buckets/redis-15", "{}");
+    let refused = send(node, "PUT", "buckets/redis-15", r#"{"defaults":{"put":"json"}}"#);
     assert!(refused.status == 400 && refused.text().contains("is a database of Redis"), "{}", refused.text());
     assert_eq!(send(node, "PUT", "buckets/redis-16", "{}").status, 204);
     assert_eq!(send(node, "GET", "buckets", "").json()["buckets"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_default_time_to_live_goes_to_the_keys_that_get_none_and_outlasts_a_restore() {
+    let scratch = Scratch::new("redis-default-ttl");
+    let (mut old, mut new) = (without_redis(&scratch, "old"), without_redis(&scratch, "new"));
+    begin_redis(&mut old);
+    let mut connection = old.redis_client();
+    expect(&mut connection, "SET before v; HSET grown a 1");
+    for bucket in ["redis-0", "queue:16"] {
+        old.prints(&["bucket", "declare", bucket, "--ttl", "990s"]);
+    }
+    let creations = "SET # v, MSET # v, SETNX # v, INCR #, APPEND # v, SETBIT # 1 1, HSET # a 1, HINCRBY # a 1, \
+        SADD # a, ZADD # 1 a, RPUSH # a, XADD # * a 1, PFADD # a, JSON.SET # $ {}, SUNIONSTORE # members, \
+        EVAL redis.call('SET',KEYS[1],1) 1 #";
+    for select in ["SELECT 16", "SELECT 0"] {
+        repeat_until(&mut connection, select, "OK");
+        repeat_until(&mut connection, "SADD members a", "1");
+        for creation in creations.split(", ") {
+            expect(&mut connection, &format!("{creation}; TTL # -> 9…; DEL #").replace('#', "new"));
+        }
+    }
+    expect(
+        &mut connection,
+        "HSET grown b 1; TTL grown -> -1; TTL before -> -1; SET before w; TTL before -> 9…;
+        SET own v EX 590; APPEND own w; TTL own -> 5…; SET own x KEEPTTL; TTL own -> 5…;
+        SET lasting v; PERSIST lasting -> 1; APPEND lasting w; RENAME lasting kept; TTL kept -> -1;
+        SELECT 1; SET other v; TTL other -> -1",
+    );
+
+    let backup = scratch.path().join("backup").to_str().unwrap().to_owned();
+    old.cli(&["backup", "--to", &backup]).run().unwrap();
+    new.cli(&["restore", "--from", &backup, "--yes"]).run().unwrap();
+    begin_redis(&mut new);
+    expect(
+        &mut new.redis_client(),
+        "TTL kept -> -1; TTL grown -> -1; TTL own -> 5…; SET later v; TTL later -> 9…",
+    );
+}
+
+#[test]
+fn a_value_may_have_8_mib_and_a_larger_one_is_logged_and_counted() {
+    let scratch = Scratch::new("redis-value-size");
+    let cluster =
+        start(&scratch, &["--shards=2 --region=eu", "--shards=2 --region=us", "--shards=2 --gateway"]);
+    let (node, value) = (&cluster.nodes[2], vec![b'v'; (8 << 20) + 1]);
+    let mut connection = node.redis_client();
+    assert_eq!(connection.call(&[&b"RPUSH"[..], b"jobs", &value[1..]]), Frame::Integer(1));
+    let refused = connection.call(&[&b"RPUSH"[..], b"jobs", &value]).to_string();
+    assert!(refused.starts_with("-ERR value too large"), "{refused}");
+    node.wait_for_log("a Redis command was refused for its size");
+    assert!(node.log().contains("redis-0/jobs"), "{}", node.log());
+    assert_eq!(node.metric("meridian_redis_values_refused_total").unwrap(), 1);
+    cluster.wait_converged().unwrap();
+    for node in &cluster.nodes {
+        assert!(node.redis_client().ask("LRANGE jobs 0 -1").items() == [Frame::Bulk(value[1..].into())]);
+    }
 }
 
 /// Returns what Redis commands see of the keys of [`fill`], in a database.

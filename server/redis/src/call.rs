@@ -313,6 +313,41 @@ impl<'a> Call<'a> {
         Ok(written)
     }
 
+    /// Adds the keyspace event that Redis has for a change of a key.
+    pub(crate) fn notify(&mut self, name: &Name, event: &'static str) {
+        let database = self.database;
+        self.writer().add_event(name.shard, database, &name.key, event);
+    }
+
+    /// Like [`Call::notify`], after a command has taken `count` elements from a key. If they were
+    /// the last ones, `del` follows.
+    pub(crate) fn notify_removal(
+        &mut self,
+        name: &Name,
+        event: &'static str,
+        count: usize,
+    ) -> Result<(), Error> {
+        if count > 0 {
+            self.notify(name, event);
+            if self.exists_for_events(name)? == Some(false) {
+                self.notify(name, "del");
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Call::exists`], but only if somebody listens to events. It does not count as work,
+    /// because a subscriber must not make a command fail.
+    pub(crate) fn exists_for_events(&mut self, name: &Name) -> Result<Option<bool>, Error> {
+        if !self.writer().wants_events() {
+            return Ok(None);
+        }
+        let budget = mem::replace(&mut self.budget, Budget::new(1, 0));
+        let exists = self.exists(name);
+        self.budget = budget;
+        exists.map(Some)
+    }
+
     /// Removes all keys that the database has in a shard.
     pub(crate) fn flush(&mut self, shard: ShardId) -> Result<(), Error> {
         self.budget.spend(1, 0)?;

@@ -3,8 +3,8 @@
 use crate::call::{self, Call, Name};
 use crate::codec::Words;
 use crate::commands::arguments::{integer, timeout_ms};
-use crate::commands::streams;
 use crate::commands::streams::info;
+use crate::commands::{sort, streams};
 use crate::error::Error;
 use crate::lua::{self, Script};
 use crate::reply::Reply;
@@ -40,11 +40,15 @@ impl Command {
             return Err(Error::SYNTAX);
         };
         let unknown = || unsupported::refusal(name).unwrap_or_else(|| unsupported::unknown(&words));
-        let spec = table::find(name).ok_or_else(unknown)?;
+        let mut spec = table::find(name).ok_or_else(unknown)?;
         if !spec.takes(words.len()) {
             return Err(Error::arity(spec.name));
         }
         info::check_arity(spec.name, &words)?;
+        // Without STORE it need not hold up the writes, and a token that only reads may send it.
+        if spec.keys == Keys::Sorted && sort::target(&words).is_none() {
+            spec = table::find(b"sort_ro").expect("the table has it");
+        }
         Ok(Command { spec, database, words })
     }
 
@@ -90,7 +94,7 @@ impl Command {
     pub fn keys(&self) -> impl Iterator<Item = &Vec<u8>> + Clone {
         let (keys, step) = match self.spec.keys {
             Keys::None | Keys::Database | Keys::Cursor => (&[][..], 1),
-            Keys::One => (&self.words[1..2], 1),
+            Keys::One | Keys::Sorted => (&self.words[1..2], 1),
             Keys::Second => (self.words.get(2..3).unwrap_or_default(), 1),
             Keys::Two => (&self.words[1..3], 1),
             Keys::All => (&self.words[1..], 1),
@@ -102,7 +106,11 @@ impl Command {
             Keys::AllButLast => (&self.words[1..self.words.len() - 1], 1),
             Keys::Streams => (streams::reads::keys(&self.words), 1),
         };
-        let target = (self.spec.keys == Keys::Stored).then(|| &self.words[1]);
+        let target = match self.spec.keys {
+            Keys::Stored => Some(&self.words[1]),
+            Keys::Sorted => sort::target(&self.words),
+            _ => None,
+        };
         target.into_iter().chain(keys.iter().step_by(step))
     }
 

@@ -12,6 +12,8 @@ mod inline;
 pub mod codec;
 pub mod error;
 pub mod terms;
+pub mod channels;
+pub mod events;
 pub mod store;
 mod rehearsal;
 mod call;

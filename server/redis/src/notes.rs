@@ -36,6 +36,16 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
          `SAMPLES` items if that is more. `SAMPLES 0` reads all.",
     ),
     ("hgetall hkeys hvals", "Fields come in the order of their bytes."),
+    (
+        "sort sort_ro",
+        "`ALPHA` compares bytes, whatever the locale. The token must be allowed to read the keys that `BY` \
+         and `GET` name. With spread data, these need the `{tag}` of the sorted key.",
+    ),
+    (
+        "zrangebylex zlexcount zremrangebylex",
+        "If the scores differ, they go through the members in the order of their scores, as Redis does in a \
+         small sorted set.",
+    ),
     ("spop", "It chooses uniformly in a set of up to 256 members, and only roughly so in a larger one."),
     (
         "zadd zincrby zscore",
@@ -88,7 +98,7 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "setbit bitop",
-        "A bitmap is a string, so it has at most 8,388,608 bits by default, and it does not merge. Give \
+        "A bitmap is a string, so it has at most 67,108,864 bits, and it does not merge. Give \
          each region a key and combine them with `BITOP OR`, or use a set or a HyperLogLog.",
     ),
     (
@@ -130,9 +140,9 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "multi exec",
-        "A `MULTI` cannot contain `SUBSCRIBE`, `PSUBSCRIBE`, `AUTH` or `HELLO`. An `UNSUBSCRIBE` in it adds \
-         an item to the reply of `EXEC` for each channel. The node writes nothing else meanwhile, so send \
-         bulk work as a plain pipeline.",
+        "A `MULTI` cannot subscribe, or contain `AUTH`, `HELLO`, `CLIENT TRACKING` or `CONFIG SET`. An \
+         `UNSUBSCRIBE` in it adds an item to the reply of `EXEC` for each channel. The node writes nothing \
+         else meanwhile, so send bulk work as a plain pipeline.",
     ),
     (
         "watch",
@@ -141,10 +151,11 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "eval eval_ro",
-        "Scripts have `string`, `table`, `math`, `bit`, `cjson` (`encode`, `decode`, `null`) and `cmsgpack` \
-         (`pack`, `unpack`). The table `redis`, also named `server`, has `call`, `pcall`, `error_reply`, \
-         `status_reply`, `sha1hex`, `log` and `replicate_commands`. `redis.log` writes at most 100 entries \
-         of 1 KiB in a run. Globals are read-only. A first line `#!lua flags=no-writes` forbids writes, and \
+        "Scripts have `string`, `table`, `math`, `bit`, `struct`, `cjson` (`encode`, `decode`, `null`) and \
+         `cmsgpack` (`pack`, `unpack`). The table `redis`, also named `server`, has `call`, `pcall`, \
+         `error_reply`, `status_reply`, `sha1hex` and `log`. Its `replicate_commands` and `set_repl` do \
+         nothing, and a function that it lacks is `nil`. `redis.log` writes at most 100 entries of 1 KiB in \
+         a run. Globals are read-only. A first line `#!lua flags=no-writes` forbids writes, and \
          other flags have no effect. `INFO` and the other commands about the connection or the server are \
          refused.",
     ),
@@ -154,7 +165,9 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
          digits. `'\\x41'` is `A`, and an unknown escape does not compile. There are no tail calls, and no \
          `arg`. `bit` cuts a fraction off, where Redis rounds it. `pairs` and `cjson.encode` order keys \
          differently, and `cjson.decode` refuses numbers like `0x10`. `{double = …}` and `{big_number = …}` \
-         are returned as strings. Lua's own errors are worded differently.",
+         are returned as strings. `string.gsub` refuses a `%` before a sign in its replacement, like `%.`. \
+         `math.log` takes a base as its second argument, which Redis ignores. `#` of a table with a hole may \
+         count beyond the hole. Lua's own errors are worded differently.",
     ),
     (
         "evalsha script",
@@ -164,8 +177,8 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "publish pubsub",
-        "They count the subscribers at all connected nodes. `PUBSUB` has `CHANNELS`, `NUMSUB` and `NUMPAT`. \
-         The messages of one publisher keep their order while its primary stays the same.",
+        "They count the subscribers at all connected nodes. `PUBSUB` has `CHANNELS`, `NUMSUB`, `NUMPAT`, \
+         `SHARDCHANNELS` and `SHARDNUMSUB`. The messages of one publisher keep their order while its primary stays the same.",
     ),
     (
         "subscribe unsubscribe",
@@ -184,13 +197,15 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "client",
-        "It has `ID`, `INFO`, `LIST`, `GETNAME`, `SETNAME` and `SETINFO`. `LIST` shows the connections of \
+        "It has `ID`, `INFO`, `LIST`, `GETNAME`, `SETNAME` and `SETINFO`, and for \
+         [client caches](../redis-events.md#client-caches) `TRACKING`, `TRACKINGINFO`, `CACHING` and \
+         `GETREDIR`. `LIST` shows the connections of \
          one node, so `getWorkers` of Bull and BullMQ does too. A token without `monitor` sees only its own \
          connections. `user` is the caller as in the logs, like `token:shop`. Of the buffers, `qbuf`, \
          `multi-mem` and `omem` are measured, and `tot-mem` is their sum.",
     ),
     ("cluster asking readonly readwrite", "They say that cluster support is disabled."),
-    ("config", "It has only `GET`."),
+    ("config", "It has `GET`, and `SET` for [`notify-keyspace-events`](../redis-events.md) alone."),
     (
         "info role",
         "All sections but `Keyspace` describe the node that you ask, since its start. `redis_version` is \

@@ -4,7 +4,7 @@
 use crate::store::{ReadReplica, Store, Writer};
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
-use meridian_core::base::name::{Bucket, ShardCount};
+use meridian_core::base::name::{Bucket, Key, ShardCount};
 use meridian_core::cluster::room::Workers;
 use meridian_core::node::{QueueDraft, Room};
 use meridian_core::query::rehearsal;
@@ -90,6 +90,12 @@ impl Writer for Rehearsal<'_> {
     fn has_other_regions(&self) -> bool {
         false
     }
+
+    fn wants_events(&mut self) -> bool {
+        false
+    }
+
+    fn add_event(&mut self, _: ShardId, _: u8, _: &Key, _: &'static str) {}
 
     fn publish(&mut self, _: Vec<u8>, _: Vec<u8>, _: Vec<NodeId>) {}
 }

@@ -2,7 +2,7 @@
 
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, NodeId, ShardId};
-use meridian_core::base::name::{Bucket, ShardCount};
+use meridian_core::base::name::{Bucket, Key, ShardCount};
 use meridian_core::cluster::room::Workers;
 use meridian_core::node::{QueueDraft, Room, Transaction};
 use meridian_core::query::feed::FeedSource;
@@ -70,6 +70,12 @@ pub trait Writer {
     /// True if a data node lies in another region.
     fn has_other_regions(&self) -> bool;
 
+    /// True if somebody listens to the events of keys.
+    fn wants_events(&mut self) -> bool;
+
+    /// Adds a keyspace event, which is undone with the writes that are not kept.
+    fn add_event(&mut self, shard: ShardId, database: u8, key: &Key, name: &'static str);
+
     /// Sends a message to the subscribers at this node and at some others.
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>);
 }
@@ -125,7 +131,7 @@ impl Writer for Transaction<'_> {
     }
 
     fn set_removal(&mut self, is_removal: bool) {
-        self.set_removal(is_removal);
+        self.is_of_removal = is_removal;
     }
 
     fn write(&mut self, key: KeyRef<'_>, request: &WriteRequest) -> Result<Written, Refusal> {
@@ -162,6 +168,16 @@ impl Writer for Transaction<'_> {
 
     fn has_other_regions(&self) -> bool {
         self.has_other_regions()
+    }
+
+    fn wants_events(&mut self) -> bool {
+        self.news().is_some()
+    }
+
+    fn add_event(&mut self, shard: ShardId, database: u8, key: &Key, name: &'static str) {
+        if let Some(news) = self.news() {
+            news.event(shard, database, key, name);
+        }
     }
 
     fn publish(&mut self, channel: Vec<u8>, payload: Vec<u8>, to: Vec<NodeId>) {

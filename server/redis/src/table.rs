@@ -5,7 +5,7 @@ use crate::call::{Call, Name};
 use crate::commands::sorted::{combine, ranges, reads, writes};
 use crate::commands::{
     bitfields, bits, bounded, copies, distinct, flush, fractions, hashes, json, keys, lists, others, random,
-    scans, sets, sizes, streams, strings,
+    scans, sets, sizes, sort, streams, strings,
 };
 use crate::error::Error;
 use crate::reply::Reply;
@@ -79,6 +79,8 @@ pub enum Keys {
     AllButLast,
     /// The first half of the arguments after STREAMS.
     Streams,
+    /// The first argument, and the one after STORE.
+    Sorted,
     /// All keys of the database.
     Database,
     /// The keys at a cursor.
@@ -200,6 +202,8 @@ const KEYS: &[Spec] = &[
     write("rename", 3, Keys::Two, copies::rename),
     write("renamenx", 3, Keys::Two, copies::rename),
     read("scan", -2, Keys::Cursor, scans::scan),
+    write("sort", -2, Keys::Sorted, sort::sort),
+    read("sort_ro", -2, Keys::One, sort::sort),
     read("touch", -2, Keys::All, keys::exists).with(Divisible),
     read("ttl", 2, Keys::One, keys::ttl),
     read("type", 2, Keys::One, keys::key_type),
@@ -383,7 +387,10 @@ const CHANNELS: &[Spec] = &[
     command("publish", 3, Keys::None, Action::Publish(Runner(others::publish))).with(InScript),
     read("pubsub", -2, Keys::None, others::pubsub),
     subscription("punsubscribe", -1),
+    command("spublish", 3, Keys::None, Action::Publish(Runner(others::publish))).with(InScript),
+    subscription("ssubscribe", -2).without(InMulti),
     subscription("subscribe", -2).without(InMulti),
+    subscription("sunsubscribe", -1),
     subscription("unsubscribe", -1),
 ];
 
@@ -479,10 +486,10 @@ mod tests {
 
     #[test]
     fn the_rules_have_only_these_exceptions() {
-        let subscriptions = "psubscribe punsubscribe subscribe unsubscribe";
+        let subscriptions = "psubscribe punsubscribe ssubscribe subscribe sunsubscribe unsubscribe";
         assert_eq!(names(|spec| spec.has(BeforeAuth)), "auth hello quit reset");
         assert_eq!(names(|spec| spec.has(ForSubscriber)), format!("{subscriptions} ping quit reset"));
-        assert_eq!(names(|spec| !spec.has(InMulti)), "psubscribe subscribe auth hello");
+        assert_eq!(names(|spec| !spec.has(InMulti)), "psubscribe ssubscribe subscribe auth hello");
         let has_runner = |spec: &Spec| !matches!(spec.action, Action::Script | Action::Connection);
         assert_eq!(names(|spec| spec.has(InScript) != has_runner(spec)), "watch select wait");
     }

@@ -4,6 +4,9 @@
 use crate::error::Error;
 use meridian_core::base::name::Bucket;
 
+/// The beginning of the error for a value beyond the limit.
+pub const VALUE_TOO_LARGE: &str = "ERR value too large";
+
 /// The rights and limits of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Terms {
@@ -21,6 +24,11 @@ impl Terms {
     /// Returns the terms of a client that may use all keys.
     pub fn unlimited(value_bytes_max: usize) -> Terms {
         Terms { reads: u32::MAX, writes: u32::MAX, prefix: Vec::new(), value_bytes_max }
+    }
+
+    /// True if the client may read a key.
+    pub fn may_read(&self, database: u8, key: &[u8]) -> bool {
+        self.reads & (1 << database) != 0 && key.starts_with(&self.prefix)
     }
 
     /// Checks the right to read or write all keys of a database that begin with `start`.
@@ -43,7 +51,7 @@ impl Terms {
         if bytes > self.value_bytes_max {
             let limit = self.value_bytes_max;
             return Err(Error::Size(
-                format!("ERR value too large: the limit is {limit} bytes (--value-bytes-max)").into(),
+                format!("{VALUE_TOO_LARGE}: the limit is {limit} bytes (--value-bytes-max)").into(),
             ));
         }
         Ok(())

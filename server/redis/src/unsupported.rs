@@ -7,13 +7,12 @@ use std::fmt::Write as _;
 const ARGUMENTS_BYTES_MAX: usize = 128;
 
 /// The reasons, each with the names of its commands.
-pub const REASONS: [(&str, &str); 6] = [
+pub const REASONS: [(&str, &str); 5] = [
     (
         "geographic indexes are not supported",
         "geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore",
     ),
     ("functions are not supported: use EVAL", "fcall fcall_ro function"),
-    ("shard channels are not supported: use PUBLISH and SUBSCRIBE", "spublish ssubscribe sunsubscribe"),
     (
         "administration is not supported on this port: use the command `meridian`",
         "acl bgrewriteaof bgsave debug dump failover lastsave migrate module monitor object psync replconf \
@@ -24,7 +23,7 @@ pub const REASONS: [(&str, &str); 6] = [
         "json.arrindex json.arrtrim json.clear json.debug json.mset json.nummultby \
          json.resp json.strappend json.strlen json.toggle",
     ),
-    ("it is not supported by Meridian: sort or compare in the client", "lcs sort sort_ro"),
+    ("it is not supported by Meridian: compare in the client", "lcs"),
 ];
 
 /// Returns the error for a command of Redis that Meridian lacks.

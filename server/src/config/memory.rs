@@ -44,6 +44,9 @@ pub struct MemoryShares {
     pub turns: usize,
     /// Messages that wait for subscribers. At the limit the slowest subscribers are closed.
     pub messages: usize,
+    /// The keys that Redis clients track, at 32 bytes each. At the limit the largest caches are
+    /// dropped.
+    pub tracked: usize,
     /// Events that wait for watchers. At the limit the slowest watcher is closed, and can resume.
     /// If `http-bytes-in-flight-max` is set, it is this limit too.
     pub events: usize,
@@ -65,6 +68,7 @@ impl MemoryShares {
             relayed: part(8),
             turns: part(32).min(128 << 20),
             messages: part(16).min(256 << 20),
+            tracked: part(12).min(256 << 20),
             events: events.unwrap_or(part(32).min(64 << 20)),
             queue_unit: part(32).min(64 << 20),
             unit_rows: part(ROW_BYTES).clamp(UNIT_ROWS_MIN, meridian_redis::job::UNIT_ROWS_MAX),

@@ -32,6 +32,7 @@ use given::Given;
 use meridian_api::cluster::Role;
 use meridian_core::base::name::ShardCount;
 use meridian_core::cluster::homes::HomeScope;
+use meridian_redis::events::EventClasses;
 use options::{OPTIONS, OptionSpec};
 use sources::{CONFIG, file_path, from_command_line, from_variables, read_file, unknown, variables};
 use std::ffi::OsString;
@@ -69,6 +70,8 @@ pub struct Config {
     pub redis_home: HomeScope,
     /// Maximum processor time of a Redis script.
     pub redis_script_timeout: Duration,
+    /// The classes of keyspace events that the node has in any case.
+    pub keyspace_events: EventClasses,
     /// Refuses Redis clients without TLS. Only set with `https`.
     pub redis_requires_tls: bool,
     /// Address for peers: loopback, unless `tls_dir` is set.
@@ -219,6 +222,7 @@ pub fn resolve(
         let last = given.iter().rposition(|given| given.spec.name == spec.name);
         effective.push(last.map_or_else(|| Given::default_of(spec), |index| given.remove(index)));
     }
+    lower_value_default(&mut effective)?;
     let config = config_of(&effective)?;
     // The table of `meridian config` shows the size that follows from the memory.
     for cache in
@@ -292,6 +296,8 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         redis: maybe(given, "redis", parse::parsed)?,
         redis_home: one(given, "redis-home", parse::home_scope)?,
         redis_script_timeout: one(given, "redis-script-timeout-ms", parse::script_time)?,
+        keyspace_events: maybe(given, "notify-keyspace-events", |text| EventClasses::parse(text.as_bytes()))?
+            .unwrap_or_default(),
         redis_requires_tls: one(given, "redis-require-tls", parse::parsed)?,
         peer: one(given, "peer", parse::parsed)?,
         advertise: maybe(given, "advertise", parse::host_and_port)?,
@@ -348,6 +354,15 @@ fn config_of(given: &[Given]) -> Result<Config, ConfigError> {
         return Err(option(given, "faults").invalid(false, "true, because --fault-clock-ahead is set"));
     }
     Ok(config)
+}
+
+/// Lowers the default of `value-bytes-max` to the memory for bodies, which must hold one value.
+fn lower_value_default(given: &mut [Given]) -> Result<(), ConfigError> {
+    let bytes = one(given, "http-bytes-in-flight-max", parse::memory_min_1)?.min(VALUE_BYTES_LIMIT);
+    let is_default =
+        |it: &&mut Given| it.spec.name == "value-bytes-max" && matches!(it.from, Source::Default);
+    given.iter_mut().filter(is_default).for_each(|value| value.texts = vec![bytes.to_string()]);
+    Ok(())
 }
 
 fn memory_of(given: &[Given]) -> Result<MemoryShares, ConfigError> {

@@ -120,6 +120,10 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         "Maximum processor time of a Redis script, for which the node's other writes wait; give every data node the same",
         "a number of milliseconds from 1 to 60000",
     ),
+    OptionSpec::new("notify-keyspace-events", "CLASSES", Kind::Text, None).describe(
+        "Classes of keyspace events for this node's Redis subscribers, besides those of CONFIG SET",
+        "letters among KEAg$lshzxetd, like KEA",
+    ),
     OptionSpec::new("redis-require-tls", "BOOL", Kind::Switch, Some("false"))
         .describe("Refuse Redis clients without TLS; needs --https", "true or false"),
     OptionSpec::new("peer", "ADDR", Kind::Text, Some("127.0.0.1:7481")).describe(
@@ -192,8 +196,8 @@ pub(super) const OPTIONS: &[OptionSpec] = &[
         .describe("Maximum time to receive the body of an HTTP request", MILLISECONDS),
     OptionSpec::new("http-idle-timeout-ms", "MS", Kind::Number, Some("75000"))
         .describe("Time after which an idle HTTP connection is closed", MILLISECONDS),
-    OptionSpec::new("value-bytes-max", "BYTES", Kind::Number, Some("1048576"))
-        .describe("Maximum size of a value", "a number of bytes from 1 to 8388608"),
+    OptionSpec::new("value-bytes-max", "BYTES", Kind::Number, Some("8388608"))
+        .describe("Maximum size of a value; the default is lowered to http-bytes-in-flight-max", "a number of bytes from 1 to 8388608"),
     OptionSpec::new("disk-reserve-bytes", "BYTES", Kind::Number, Some("268435456"))
         .describe("Free disk space below which writes are refused", "a number of bytes"),
     OptionSpec::new("strong-bytes-max", "BYTES", Kind::Number, Some("268435456")).describe(

@@ -77,7 +77,7 @@ fn the_defaults_are_as_documented() {
     assert_eq!(config.http_header_timeout, Duration::from_secs(10));
     assert_eq!(config.http_body_timeout, Duration::from_secs(30));
     assert_eq!(config.redis_script_timeout, meridian_redis::lua::TIME_USUAL);
-    assert_eq!((config.value_bytes_max, config.disk_reserve_bytes), (1 << 20, 256 << 20));
+    assert_eq!((config.value_bytes_max, config.disk_reserve_bytes), (8 << 20, 256 << 20));
     assert_eq!((config.log_keep_bytes, config.log_bytes_max), (1 << 30, 4 << 30));
     assert_eq!(
         (config.repair_bytes_per_second, config.move_bytes_per_second, config.scrub_interval),

@@ -14,6 +14,7 @@ use crate::metrics::Metrics;
 use crate::node::arrivals::{ElementWaits, LineName};
 use crate::node::channels::Channels;
 use crate::node::clock;
+use crate::node::key_news::NewsListeners;
 use crate::node::membership::Membership;
 use crate::node::outbox::{self, Outbox};
 use crate::node::popped::PoppedReplies;
@@ -150,6 +151,8 @@ pub struct Committer {
     pub membership: Arc<Membership>,
     /// Destination of publications.
     pub channels: Arc<Channels>,
+    /// Destination of the news of keys.
+    pub key_news: Arc<NewsListeners>,
     /// The clients that wait for elements.
     pub arrivals: Arc<ElementWaits>,
     /// Destination of the homes of the queue databases.
@@ -303,6 +306,7 @@ impl Committer {
             // The round has only the name of this job. A later one may bring the reply.
             Output::KeptReply(reply) if reply.bytes.is_empty() => {}
             Output::KeptReply(reply) => self.popped.keep(reply.id, reply.bytes, clock::mono_ms()),
+            Output::KeyNews(news) => self.key_news.publish(news),
             Output::Published(publication) => self.channels.deliver(&publication),
             Output::PublicationDropped(lost) => self.channels.close_missed(Some(&lost.channel), u64::MAX),
             Output::Freshness(freshness) => self.membership.set_freshness(freshness),

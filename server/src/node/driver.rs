@@ -25,6 +25,7 @@ use crate::node::clock::{self, ClusterLead};
 use crate::node::committer::{Committer, Destinations, WrittenTurn};
 use crate::node::dropped;
 use crate::node::handle::{CopyWait, NodeHandle, QueueItem};
+use crate::node::key_news::NewsListeners;
 use crate::node::membership::Membership;
 use crate::node::outbox::Outbox;
 use crate::node::published::{Published, ReplicaChanges, ReplicaTable};
@@ -137,6 +138,7 @@ pub fn start(
         metrics: metrics.clone(),
         membership: membership.clone(),
         channels: handle.channels().clone(),
+        key_news: handle.key_news.clone(),
         arrivals: handle.arrivals.clone(),
         queue_homes: handle.queue_homes.clone(),
         popped: handle.popped.clone(),
@@ -149,6 +151,7 @@ pub fn start(
         room: handle.room.clone(),
         known_room: Room::Enough,
         channels: handle.channels().clone(),
+        key_news: handle.key_news.clone(),
         data_dir,
         membership,
         written,
@@ -207,6 +210,7 @@ struct Driver {
     /// The value of `room` that the node knows.
     known_room: Room,
     channels: Arc<Channels>,
+    key_news: Arc<NewsListeners>,
     data_dir: Arc<DataDir>,
     /// Number of origins after the last staged turn.
     origins: usize,
@@ -393,6 +397,7 @@ impl Driver {
             self.node.step(now, disk, Input::Room(room))?;
         }
         self.node.set_home(self.channels.home());
+        self.node.step(now, disk, Input::WantKeyNews(self.key_news.is_wanted()))?;
         if now.mono_ms >= self.next_tick_ms {
             self.next_tick_ms = now.mono_ms + TICK_MS;
             self.node.step(now, disk, Input::SlowSyncs(self.stalls.slow_sync_ms(now.mono_ms)))?;

@@ -8,6 +8,7 @@
 use crate::node::arrivals::ElementWaits;
 use crate::node::channels::Channels;
 use crate::node::clock::ClusterLead;
+use crate::node::key_news::NewsListeners;
 use crate::node::long_steps::LongSteps;
 use crate::node::membership::{CommandAnswer, Membership};
 use crate::node::popped::PoppedReplies;
@@ -106,6 +107,8 @@ pub struct NodeHandle {
     pub(crate) news: watch::Sender<()>,
     membership: Arc<Membership>,
     channels: Arc<Channels>,
+    /// The tasks that listen to the changes of Redis keys.
+    pub(crate) key_news: Arc<NewsListeners>,
     /// The clients that wait for elements.
     pub(crate) arrivals: Arc<ElementWaits>,
     pub(crate) cluster_lead: Arc<ClusterLead>,
@@ -146,6 +149,7 @@ impl NodeHandle {
                 news,
                 membership,
                 channels: Arc::default(),
+                key_news: Arc::default(),
                 arrivals: Arc::default(),
                 cluster_lead,
                 queue_homes,

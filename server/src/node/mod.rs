@@ -14,6 +14,7 @@ pub mod replies;
 mod long_steps;
 pub mod membership;
 pub mod channels;
+pub mod key_news;
 pub mod arrivals;
 pub mod queue_homes;
 pub mod popped;

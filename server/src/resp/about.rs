@@ -15,10 +15,10 @@ pub(super) fn config(server: &RedisServer, service: &Service, words: &[Vec<u8>])
     let (name, patterns) = subcommand(words);
     if name == "set" {
         return Err(Error::of(
-            "ERR CONFIG SET is not supported: a node takes its options at the start, and has no keyspace notifications",
+            "ERR CONFIG SET is supported only for notify-keyspace-events alone, outside a MULTI: a node takes its options at the start",
         ));
     } else if name != "get" || patterns.is_empty() {
-        return Err(bad_subcommand(words, &["get"]));
+        return Err(bad_subcommand(words, &["get", "set"]));
     }
     let script_ms = service.limits.script_time_max.as_millis();
     let settings = [
@@ -33,7 +33,7 @@ pub(super) fn config(server: &RedisServer, service: &Service, words: &[Vec<u8>])
         ("maxclients", server.connections_max.to_string()),
         ("maxmemory", "0".into()),
         ("maxmemory-policy", "noeviction".into()),
-        ("notify-keyspace-events", String::new()),
+        ("notify-keyspace-events", server.news.classes().to_string()),
         ("port", server.port.to_string()),
         ("proto-max-bulk-len", REQUEST_BYTES_MAX.to_string()),
         ("save", String::new()),
@@ -96,7 +96,7 @@ fn describe(spec: &Spec) -> Reply {
         | Keys::Streams
         | Keys::Database
         | Keys::Cursor => [0, 0, 0],
-        Keys::One | Keys::Stored => [1, 1, 1],
+        Keys::One | Keys::Stored | Keys::Sorted => [1, 1, 1],
         Keys::Second => [2, 2, 1],
         Keys::Two => [1, 2, 1],
         Keys::All => [1, -1, 1],
@@ -104,8 +104,9 @@ fn describe(spec: &Spec) -> Reply {
         Keys::AllButLast => [1, -2, 1],
         Keys::Pairs => [1, -1, 2],
     };
-    let movable = matches!(spec.keys, Keys::Numbered | Keys::Stored | Keys::Timed | Keys::Streams)
-        .then_some(&"movablekeys");
+    let movable =
+        matches!(spec.keys, Keys::Numbered | Keys::Stored | Keys::Sorted | Keys::Timed | Keys::Streams)
+            .then_some(&"movablekeys");
     let flags = Reply::Set(flags.iter().chain(movable).map(|flag| Reply::status(flag)).collect());
     let head = [Reply::bulk(spec.name), Reply::Integer(spec.arity.into()), flags];
     let lists = std::iter::repeat_n(Reply::Set(Vec::new()), 4);

@@ -1,7 +1,7 @@
 //! A new connection: its slot, and its TLS handshake.
 
 use super::clients::Ends;
-use super::connection;
+use super::requests;
 use super::server::{KEEPALIVE_TIME, RedisServer};
 use super::session::Session;
 use crate::net::{Accepted, Socket, Tls};
@@ -47,7 +47,7 @@ pub(crate) async fn serve(server: Arc<RedisServer>, service: Service, accepted: 
     service.metrics.redis_connections.increment(1);
     server.barrier.add_thread();
     server.wait_until_open().await;
-    connection::serve(socket, Session::new(&server, &service, ends), greeting_end).await;
+    requests::serve(socket, Session::new(&server, &service, ends), greeting_end).await;
     service.metrics.redis_connections.decrement(1);
 }
 

@@ -91,7 +91,13 @@ mod tests {
     }
 
     fn subscribe(channels: &Channels, name: &[u8]) {
-        channels.subscribe(&Topic { is_pattern: false, name: name.into() }, &Arc::default()).unwrap();
+        channels
+            .subscribe(
+                &Topic { is_pattern: false, name: name.into() },
+                &Arc::default(),
+                &Terms::unlimited(0).into(),
+            )
+            .unwrap();
     }
 
     #[test]

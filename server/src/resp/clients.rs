@@ -15,7 +15,18 @@ use std::time::Instant;
 
 /// Maximum length of a client's name, or of its library's, in bytes. A longer one is refused.
 const NAME_BYTES_MAX: usize = 4096;
-const SUBCOMMANDS: [&str; 6] = ["getname", "id", "info", "list", "setinfo", "setname"];
+const SUBCOMMANDS: [&str; 10] = [
+    "caching",
+    "getname",
+    "getredir",
+    "id",
+    "info",
+    "list",
+    "setinfo",
+    "setname",
+    "tracking",
+    "trackinginfo",
+];
 
 /// The open connections.
 #[derive(Default)]
@@ -62,6 +73,8 @@ pub(super) struct Activity {
     pub(super) protocol: Protocol,
     pub(super) channels: usize,
     pub(super) patterns: usize,
+    pub(super) shard_channels: usize,
+    pub(super) is_tracking: bool,
     /// The number of commands since MULTI.
     pub(super) queued: Option<usize>,
     pub(super) queued_bytes: usize,
@@ -125,7 +138,9 @@ impl OpenClient<'_> {
             ("setinfo", [fact, _]) => {
                 return Err(format!("ERR Unrecognized option '{}'", quoted(fact)).into());
             }
-            ("tracking" | "caching", _) => return Err(Error::of("ERR client tracking is not supported")),
+            ("tracking", [_, ..]) | ("caching", [_]) | ("trackinginfo" | "getredir", []) => {
+                return Err(Error::of("ERR Command not allowed inside a transaction"));
+            }
             _ => return Err(bad_subcommand(words, &SUBCOMMANDS)),
         }
         Ok(Reply::OK)
@@ -168,12 +183,15 @@ impl Client {
     /// Describes the connection with the fields of Redis 7.2. Buffers that Meridian lacks are 0.
     fn line(&self, ClientState { name, library, library_version, user, activity }: &ClientState) -> String {
         let Client { id, ends: Ends { client, own, fd }, opened, .. } = self;
-        let Activity { database, channels, patterns, queued_bytes, input_bytes, inbox, .. } = activity;
+        let Activity {
+            database, channels, patterns, shard_channels, queued_bytes, input_bytes, inbox, ..
+        } = activity;
         let unsent_bytes =
             self.unsent_bytes.load(Ordering::Relaxed) + inbox.as_ref().map_or(0, |inbox| inbox.bytes());
         let (command, active) = activity.last.unwrap_or(("NULL", *opened));
         let flags = match (activity.is_subscriber(), activity.queued) {
             _ if activity.is_blocked => "b",
+            (false, None) if activity.is_tracking => "t",
             (false, None) => "N",
             (false, Some(_)) => "x",
             (true, None) => "P",
@@ -181,7 +199,7 @@ impl Client {
         };
         format!(
             "id={id} addr={client} laddr={own} fd={fd} name={name} age={} idle={} flags={flags} db={database} \
-             sub={channels} psub={patterns} ssub=0 multi={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 \
+             sub={channels} psub={patterns} ssub={shard_channels} multi={} qbuf={input_bytes} qbuf-free=0 argv-mem=0 \
              multi-mem={queued_bytes} rbs=0 rbp=0 obl=0 oll=0 omem={unsent_bytes} tot-mem={} events=r \
              cmd={command} user={} redir=-1 resp={} lib-name={library} lib-ver={library_version}\n",
             opened.elapsed().as_secs(),
@@ -196,7 +214,7 @@ impl Client {
 
 impl Activity {
     fn is_subscriber(&self) -> bool {
-        self.channels + self.patterns > 0
+        self.channels + self.patterns + self.shard_channels > 0
     }
 }
 

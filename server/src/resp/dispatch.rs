@@ -1,5 +1,6 @@
 //! The way of a command: into the next job, into a MULTI, or to the connection itself.
 
+use super::news::NOT_SWITCHED;
 use super::pipeline::Pipeline;
 use super::scripts;
 use super::session::{NO_AUTH, Session};
@@ -28,6 +29,12 @@ pub(super) fn dispatch(
         return Err(Error::of("ERR Command not allowed inside a transaction"));
     }
     match name {
+        // A node of the previous release does not know them.
+        "sort" | "sort_ro" | "spublish" | "ssubscribe"
+            if !session.service.node.membership().version().has_format(11) =>
+        {
+            return Err(NOT_SWITCHED);
+        }
         "quit" | "reset" => return Ok(Some(command)),
         "multi" => match session.recheck() {
             Err(Error::Text(text)) if text.starts_with("NOAUTH") => return Err(NO_AUTH),

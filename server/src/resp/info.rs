@@ -91,7 +91,8 @@ fn clients(Sources { server, .. }: &Sources<'_>) -> Vec<String> {
         format!("connected_clients:{}", server.clients.counts().0),
         format!("maxclients:{}", server.connections_max),
         format!("blocked_clients:{}", Arc::strong_count(&server.waiting) - 1),
-        "tracking_clients:0".into(),
+        format!("tracking_clients:{}", server.news.tracked.count()),
+        format!("tracking_total_items:{}", server.news.tracked.entries()),
     ]
 }
 

@@ -4,6 +4,8 @@
 use super::holdings::Holdings;
 use crate::net::Socket;
 use crate::net::pool::Reservation;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Fuse};
 use meridian_redis::codec::{Parser, ProtocolError, REQUEST_BYTES_MAX, Words};
 use meridian_redis::output::Output;
 use meridian_redis::reply::{Protocol, Reply};
@@ -40,6 +42,8 @@ pub(super) struct ClientLink<'a> {
     holdings: Holdings<'a>,
     /// Bytes of the requests that are taken and still in memory.
     taken_bytes: usize,
+    /// A push that is added and sent as soon as its future ends, even during a job.
+    pub(super) due_push: Option<Fuse<BoxFuture<'static, Reply>>>,
     /// Number of bytes that were received and sent, and are not counted yet.
     pub(super) traffic: [usize; 2],
 }
@@ -55,6 +59,7 @@ impl<'a> ClientLink<'a> {
             output: Output::default(),
             holdings,
             taken_bytes: 0,
+            due_push: None,
             traffic: [0; 2],
         }
     }
@@ -119,7 +124,7 @@ impl<'a> ClientLink<'a> {
         poll_fn(|cx| {
             if let Poll::Ready(ran) = job.as_mut().poll(cx) {
                 return Poll::Ready(Ok(ran));
-            } else if !self.holdings.has_replies() {
+            } else if !self.holdings.has_replies() && self.due_push.is_none() {
                 return Poll::Pending;
             } else if let Poll::Ready(Err(error)) = self.poll_send(cx) {
                 return Poll::Ready(Err(error));
@@ -184,6 +189,9 @@ impl<'a> ClientLink<'a> {
     }
 
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(Poll::Ready(push)) = self.due_push.as_mut().map(|due| due.poll_unpin(cx)) {
+            self.reply(push, Protocol::Resp3);
+        }
         let sent = self.poll_write(cx);
         if self.holdings.count_replies(self.unsent()) { sent } else { Poll::Ready(Err(overrun())) }
     }

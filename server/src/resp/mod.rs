@@ -2,9 +2,11 @@
 //! Commands on data are collected into jobs, which the service runs.
 //!
 //! ```text
-//! accept --> connection (link: bytes) --> dispatch --> pipeline --> service
-//!                |                                \-> session (SELECT, AUTH, INFO, …)
+//! accept --> requests (link: bytes) --> dispatch --> pipeline --> connection --> service
+//!                |                              \-> answers, session (SELECT, AUTH, INFO, …)
 //!                \-> tally --> metrics, logs, stats, slowlog
+//! service --> news --> channels --> subscriptions
+//!                  \-> tracked --> tracking
 //! ```
 //!
 //! The modules are listed in reading order: each uses only those above it.
@@ -15,6 +17,9 @@ mod clients;
 mod slowlog;
 mod keyspace;
 mod barrier;
+mod tracked;
+mod tracking;
+mod news;
 mod server;
 mod holdings;
 mod link;
@@ -28,6 +33,8 @@ mod pipeline;
 mod dispatch;
 mod blocking;
 mod connection;
+mod answers;
+mod requests;
 mod accept;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod decoders;

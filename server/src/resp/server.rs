@@ -3,12 +3,14 @@
 use super::barrier::SubscriptionBarrier;
 use super::clients::Clients;
 use super::keyspace::Keyspace;
+use super::news::{KeyNewsHub, NewsDesk};
 use super::slowlog::SlowLog;
 use super::stats::Stats;
 use crate::net::Slots;
 use crate::node::clock;
-use crate::service::Service;
+use crate::service::{Service, ServiceLimits};
 use meridian_redis::error::Error;
+use meridian_redis::events::EventClasses;
 use meridian_redis::lua::ScriptCache;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -43,6 +45,7 @@ pub(crate) struct RedisServer {
     /// Number of connections that were refused at the limit.
     pub(super) refused: AtomicU64,
     pub(super) connections_max: usize,
+    pub(super) news: KeyNewsHub,
     pub(super) scripts: ScriptCache,
     pub(super) started: Instant,
     /// The same time, in milliseconds since 1970.
@@ -62,7 +65,8 @@ impl RedisServer {
         requires_tls: bool,
         greeting_time_max: Duration,
         slots: Arc<Slots>,
-        connections_max: usize,
+        limits: &ServiceLimits,
+        classes: EventClasses,
     ) -> RedisServer {
         RedisServer {
             port,
@@ -73,7 +77,8 @@ impl RedisServer {
             barrier: SubscriptionBarrier::default(),
             waiting: Arc::default(),
             refused: AtomicU64::new(0),
-            connections_max,
+            connections_max: limits.lasting_max(),
+            news: KeyNewsHub::new(classes, limits.memory.tracked),
             scripts: ScriptCache::default(),
             started: Instant::now(),
             started_ms: clock::wall_ms(),
@@ -85,13 +90,20 @@ impl RedisServer {
         }
     }
 
-    /// Opens the databases, and then keeps the subscribers' home and the rate up to date.
+    /// Opens the databases, and then does the work that no single connection has.
     pub(crate) async fn supervise(&self, service: &Service) -> Infallible {
         self.open(service).await;
-        loop {
-            service.node.channels().set_home(service.home());
-            self.stats.measure_rate();
-            sleep(HOME_CHECK_INTERVAL).await;
+        let news = NewsDesk { hub: &self.news, service };
+        let upkeep = async {
+            loop {
+                service.node.channels().set_home(service.home());
+                self.stats.measure_rate();
+                sleep(HOME_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            never = news.run() => never,
+            never = upkeep => never,
         }
     }
 

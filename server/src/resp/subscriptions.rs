@@ -1,12 +1,16 @@
-//! The subscriptions of one connection: SUBSCRIBE, UNSUBSCRIBE, their forms for patterns, and the
-//! messages that follow.
+//! The subscriptions of one connection: SUBSCRIBE, UNSUBSCRIBE, their forms for patterns and for
+//! shard channels, and the messages that follow.
 
 use crate::auth::{Caller, Right};
 use crate::node::channels::{Channels, Delivery, SubscriberInbox, Topic};
 use crate::service::Service;
 use meridian_core::base::name::{Bucket, KEY_BYTES_MAX};
-use meridian_redis::glob;
+use meridian_redis::channels::{self, CHANNELS};
+use meridian_redis::command::Command;
+use meridian_redis::error::Error;
 use meridian_redis::reply::Reply;
+use meridian_redis::terms::Terms;
+use meridian_redis::{events, glob};
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::mem;
@@ -16,38 +20,72 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(super) struct Subscriptions {
     topics: BTreeSet<Topic>,
-    /// Number of patterns among them.
-    patterns: usize,
+    /// Their numbers, by [`TopicKind`].
+    counts: [usize; 3],
     /// Set by the first subscription.
     receiver: Option<(Arc<Channels>, Arc<SubscriberInbox>)>,
     /// True if the peers may not know the last change.
     has_changed: bool,
 }
 
+/// The kinds of subscriptions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TopicKind {
+    Channel,
+    Pattern,
+    Shard,
+}
+
+impl TopicKind {
+    /// Returns the kind that the name of a command implies.
+    fn of_command(name: &str) -> TopicKind {
+        match name {
+            "psubscribe" | "punsubscribe" => TopicKind::Pattern,
+            "ssubscribe" | "sunsubscribe" => TopicKind::Shard,
+            _ => TopicKind::Channel,
+        }
+    }
+
+    fn of(topic: &Topic) -> TopicKind {
+        match channels::outer_name(&topic.name) {
+            _ if topic.is_pattern => TopicKind::Pattern,
+            (_, true) => TopicKind::Shard,
+            (_, false) => TopicKind::Channel,
+        }
+    }
+
+    fn topic(self, name: &[u8]) -> Result<Topic, Error> {
+        let inner = channels::inner_name(name, self == TopicKind::Shard)?;
+        Ok(Topic { is_pattern: self == TopicKind::Pattern, name: inner.into() })
+    }
+}
+
 impl Subscriptions {
-    /// Subscribes to channels or patterns. Returns a confirmation for each, or an error.
+    /// Runs a command that subscribes. Returns a confirmation for each name, or an error.
     pub(super) fn subscribe(
         &mut self,
         service: &Service,
         caller: &Caller,
-        is_pattern: bool,
-        names: &[Vec<u8>],
+        terms: &Arc<Terms>,
+        command: &Command,
     ) -> Vec<Reply> {
-        if let Err(refusal) = names.iter().try_for_each(|name| check(caller, is_pattern, name)) {
-            return vec![refusal];
-        }
+        let (kind, names) = (TopicKind::of_command(command.spec().name), &command.words()[1..]);
+        let topics =
+            names.iter().map(|name| check(caller, terms, kind, name).and_then(|()| kind.topic(name)));
+        let topics = match topics.collect::<Result<Vec<_>, _>>() {
+            Ok(topics) => topics,
+            Err(error) => return vec![error.into()],
+        };
         let (channels, inbox) =
-            self.receiver.get_or_insert_with(|| (service.node.channels().clone(), Arc::default()));
-        let kind = if is_pattern { "psubscribe" } else { "subscribe" };
+            self.receiver.get_or_insert_with(|| (service.node.channels().clone(), Arc::default())).clone();
         let mut replies = Vec::new();
-        for name in names {
-            let topic = Topic { is_pattern, name: name.as_slice().into() };
-            if let Err(error) = channels.subscribe(&topic, inbox) {
+        for (topic, name) in topics.into_iter().zip(names) {
+            if let Err(error) = channels.subscribe(&topic, &inbox, terms) {
                 replies.push(Reply::error(format!("ERR {error}")));
                 break;
             }
-            self.patterns += usize::from(self.topics.insert(topic) && is_pattern);
-            replies.push(confirmation(kind, Reply::bulk(name.clone()), self.topics.len()));
+            self.counts[kind as usize] += usize::from(self.topics.insert(topic));
+            replies.push(self.confirmation(command, Reply::bulk(name.clone())));
         }
         self.has_changed = true;
         // The home may have changed since its last check.
@@ -55,30 +93,39 @@ impl Subscriptions {
         replies
     }
 
-    /// Ends the subscriptions to some channels or patterns, or to all if there are no names.
-    /// Returns the confirmations. The messages that [wait](Subscriptions::take_all) go before them.
-    pub(super) fn unsubscribe(&mut self, is_pattern: bool, names: &[Vec<u8>]) -> Vec<Reply> {
-        let kind = if is_pattern { "punsubscribe" } else { "unsubscribe" };
-        let ended: Vec<Topic> = if names.is_empty() {
-            self.topics.iter().filter(|topic| topic.is_pattern == is_pattern).cloned().collect()
-        } else {
-            names.iter().map(|name| Topic { is_pattern, name: name.as_slice().into() }).collect()
-        };
+    /// Runs a command that ends some subscriptions of a kind, or all if it has no names. Returns
+    /// the confirmations. The messages that [wait](Subscriptions::take_all) go before them.
+    pub(super) fn unsubscribe(&mut self, command: &Command) -> Vec<Reply> {
+        let kind = TopicKind::of_command(command.spec().name);
+        let mut names = command.words()[1..].to_vec();
+        if names.is_empty() {
+            let topics = self.topics.iter().filter(|topic| TopicKind::of(topic) == kind);
+            names.extend(topics.map(|topic| channels::outer_name(&topic.name).0.to_vec()));
+        }
         let mut confirmations = Vec::new();
-        for topic in &ended {
-            if self.topics.remove(topic)
+        for name in names {
+            if let Ok(topic) = kind.topic(&name)
+                && self.topics.remove(&topic)
                 && let Some((channels, inbox)) = &self.receiver
             {
-                channels.unsubscribe(topic, inbox);
-                self.patterns -= usize::from(is_pattern);
+                channels.unsubscribe(&topic, inbox);
+                self.counts[kind as usize] -= 1;
                 self.has_changed = true;
             }
-            confirmations.push(confirmation(kind, Reply::bulk(&*topic.name), self.count()));
+            confirmations.push(self.confirmation(command, Reply::Bulk(name)));
         }
-        if ended.is_empty() {
-            confirmations.push(confirmation(kind, Reply::Null, self.count()));
+        if confirmations.is_empty() {
+            confirmations.push(self.confirmation(command, Reply::Null));
         }
         confirmations
+    }
+
+    /// Returns the reply for one name. Shard channels are counted apart from the other kinds.
+    fn confirmation(&self, command: &Command, name: Reply) -> Reply {
+        let (command, shard) = (command.spec().name, self.count_of(TopicKind::Shard));
+        let count =
+            if TopicKind::of_command(command) == TopicKind::Shard { shard } else { self.count() - shard };
+        Reply::Push(vec![Reply::bulk(command), name, Reply::count(count)])
     }
 
     /// Takes the messages that have arrived.
@@ -92,7 +139,7 @@ impl Subscriptions {
         self.has_changed |= !self.topics.is_empty();
         mem::take(&mut self.topics).iter().for_each(|topic| channels.unsubscribe(topic, inbox));
         *inbox = Arc::default();
-        self.patterns = 0;
+        self.counts = [0; 3];
     }
 
     /// Waits a limited time until the peers know the changes so far. The client must get no
@@ -111,14 +158,14 @@ impl Subscriptions {
         self.has_changed
     }
 
-    /// Returns the number of channels and patterns.
+    /// Returns the number of all subscriptions.
     pub(super) fn count(&self) -> usize {
         self.topics.len()
     }
 
-    /// Returns the number of patterns.
-    pub(super) fn patterns(&self) -> usize {
-        self.patterns
+    /// Returns the number of those of a kind.
+    pub(super) fn count_of(&self, kind: TopicKind) -> usize {
+        self.counts[kind as usize]
     }
 
     /// Returns the messages that wait, from the first subscription on.
@@ -154,26 +201,33 @@ impl Drop for Subscriptions {
     }
 }
 
-/// Checks the length of a name, and that the caller may read all channels that it stands for.
-fn check(caller: &Caller, is_pattern: bool, name: &[u8]) -> Result<(), Reply> {
-    if name.len() > KEY_BYTES_MAX {
-        return Err(Reply::error(format!("ERR a channel or pattern has at most {KEY_BYTES_MAX} bytes")));
-    }
-    let bucket = Bucket::of_database(0);
-    let start = if is_pattern { glob::prefix(name) } else { name };
-    caller.may(Right::Read(&bucket, start)).map_err(|denial| Reply::error(format!("NOPERM {denial}")))
+/// True if a command subscribes to something that may get keyspace events.
+pub(super) fn wants_events(command: &Command) -> bool {
+    let kind = TopicKind::of_command(command.spec().name);
+    kind != TopicKind::Shard
+        && command.words()[1..].iter().any(|name| events::may_get_events(name, kind == TopicKind::Pattern))
 }
 
-fn confirmation(kind: &str, name: Reply, count: usize) -> Reply {
-    Reply::Push(vec![Reply::bulk(kind), name, Reply::count(count)])
+/// Checks the length of a name, and that the caller may read all channels that it stands for. On
+/// the channels of events, any reader may subscribe: each message is checked.
+fn check(caller: &Caller, terms: &Terms, kind: TopicKind, name: &[u8]) -> Result<(), Error> {
+    if name.len() > KEY_BYTES_MAX {
+        return Err(format!("ERR a channel or pattern has at most {KEY_BYTES_MAX} bytes").into());
+    } else if name.starts_with(events::CHANNEL_START) && terms.reads != 0 && kind != TopicKind::Shard {
+        return Ok(());
+    }
+    let bucket = Bucket::of_database(CHANNELS);
+    let start = if kind == TopicKind::Pattern { glob::prefix(name) } else { name };
+    caller.may(Right::Read(&bucket, start)).map_err(|denial| format!("NOPERM {denial}").into())
 }
 
 fn message(delivery: &Delivery) -> Reply {
     let publication = delivery.publication();
+    let (channel, is_shard) = channels::outer_name(&publication.channel);
     let mut parts = match &delivery.pattern {
         Some(pattern) => vec![Reply::bulk("pmessage"), Reply::bulk(&**pattern)],
-        None => vec![Reply::bulk("message")],
+        None => vec![Reply::bulk(if is_shard { "smessage" } else { "message" })],
     };
-    parts.extend([Reply::bulk(&*publication.channel), Reply::bulk(&*publication.payload)]);
+    parts.extend([Reply::bulk(channel), Reply::bulk(&*publication.payload)]);
     Reply::Push(parts)
 }

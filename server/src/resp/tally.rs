@@ -17,8 +17,9 @@ use meridian_redis::command::Command;
 use meridian_redis::job::Unit;
 use meridian_redis::reply::Reply;
 use meridian_redis::table::{self, Keys, Spec};
+use meridian_redis::terms::VALUE_TOO_LARGE;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Maximum bytes that are kept of a command's name.
@@ -175,6 +176,9 @@ impl Tally {
         };
         if let Some(text) = error {
             (note.code, note.verdict) = judge(text);
+            if text.contains(VALUE_TOO_LARGE) {
+                report_large(session, &note.method(&self.texts), &note.path(&self.texts), text);
+            }
         }
         if note.verdict == Verdict::Refused {
             let Some(skipped) = audit::count_refusal() else { return };
@@ -270,6 +274,18 @@ impl Note {
     fn path(&self, texts: &[u8]) -> String {
         let key = self.key.clone().map(|key| format!("/{}", shown(&texts[key]))).unwrap_or_default();
         format!("{}{key}", Bucket::of_database(self.database).as_str())
+    }
+}
+
+/// Counts a command that is refused for its size, and logs one each second. Some libraries hide
+/// the error, and lose a job.
+pub(super) fn report_large(session: &Session<'_>, method: &str, path: &str, error: &str) {
+    static LOGGED_S: AtomicU64 = AtomicU64::new(u64::MAX);
+    session.service.metrics.redis_values_refused.increment(1);
+    let now_s = clock::mono_ms() / 1_000;
+    if LOGGED_S.swap(now_s, Ordering::Relaxed) != now_s {
+        let (caller, client, error) = (session.logged_caller(), session.address(), loggable(error));
+        tracing::warn!(%caller, %client, method, path, error, "a Redis command was refused for its size");
     }
 }
 

@@ -100,7 +100,8 @@ impl Ports {
                     config.redis_requires_tls,
                     config.http_header_timeout,
                     slots.clone(),
-                    service.limits.lasting_max(),
+                    &service.limits,
+                    config.keyspace_events,
                 );
                 serve_redis(port, Arc::new(server), service.clone(), workers.clone(), stopped.clone())
             });

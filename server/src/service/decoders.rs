@@ -5,7 +5,7 @@ use super::forward::frames::PeerCall;
 use super::forward::remote::call_frame;
 use super::forward::wire::{Wire, decode, encode};
 use super::reply::{
-    BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, JobReply, ListReply,
+    BatchReply, BucketsReply, ChangedKey, CountedBucket, FeedEvent, Found, JobReply, ListReply, NewsBatch,
     OperationReply, Precision, Reached, ReadReply, Served, WriteReply,
 };
 use super::request::{
@@ -26,6 +26,7 @@ use meridian_core::causal::context::Context;
 use meridian_core::node::{Level, Operation, Request};
 use meridian_core::query::awaited::Awaited;
 use meridian_core::query::feed::Selection;
+use meridian_core::query::key_news::{KeyFact, KeyNews};
 use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Position, Query};
 use meridian_core::query::plain_key::KeyMark;
 use meridian_core::replica::read::ReadResult;
@@ -270,8 +271,21 @@ fn answers() -> Vec<Vec<u8>> {
         encode(&FeedEvent::Changes(vec![ChangedKey { key, node: Some("n1".into()), hlc: Some(Hlc(5)) }])),
         encode(&FeedEvent::Revisions(vec![change.into()], Some(7))),
         encode(&FeedEvent::Lines(b"{}\n".into())),
+        encode(&FeedEvent::KeyNews(NewsBatch { news: key_news(), current: 7 })),
         encode(&FeedEvent::Bookmark(FeedCursor::default())),
     ]
+}
+
+fn key_news() -> Vec<KeyNews> {
+    let key = Key::new(b"k").expect("a key");
+    let changed = KeyFact::Changed { database: 16, key: key.clone(), dot: Some(Dot::new(OriginId(7), 1)) };
+    let facts = [
+        changed,
+        KeyFact::Event { database: 0, key, name: "set".into() },
+        KeyFact::Flushed(3),
+        KeyFact::Missed,
+    ];
+    facts.map(|fact| KeyNews { shard: ShardId(3), fact }).into()
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use meridian_core::replica::write::Write;
 use meridian_core::types::Failure;
 use meridian_core::types::Refusal;
 use meridian_core::types::document::{JsonAction, JsonOp};
+use meridian_core::types::policy;
 use meridian_core::types::sorted::SortedOp;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -106,8 +107,8 @@ pub(super) fn has_databases(service: &Service) -> Result<bool, ServiceError> {
     service.node.read_published(Published::has_databases).map_err(failed)
 }
 
-/// Refuses a policy for a database of Redis, or in an unknown placement. `bucket` and `key` name a
-/// key of the system shard.
+/// Refuses a policy with types for a database of Redis, or one in an unknown placement. `bucket`
+/// and `key` name a key of the system shard.
 pub(super) fn check_policy(
     service: &Service,
     bucket: &Bucket,
@@ -126,10 +127,13 @@ pub(super) fn check_policy(
         && *write != Write::Delete
         && (database.is_queue() || has_databases(service)?)
     {
-        let detail = format!(
-            "`{name}` is a database of Redis, and takes no policy: give keys a time to live with ?ttl= or EXPIRE"
-        );
-        return Err(ServiceError::new(Code::BucketInvalid, detail));
+        if policy::names_types(write) {
+            let detail =
+                format!("`{name}` is a database of Redis: its policy takes a time to live, and no types");
+            return Err(ServiceError::new(Code::BucketInvalid, detail));
+        } else if !service.node.membership().version().has_format(11) {
+            return Err(Refusal::NotSwitched("a policy for a database of Redis").into());
+        }
     }
     Ok(())
 }

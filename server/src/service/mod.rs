@@ -42,6 +42,7 @@ pub(crate) mod deletion;
 pub(crate) mod backup;
 mod databases;
 mod homes;
+pub(crate) mod key_news;
 pub(crate) mod jobs;
 pub(crate) mod waiter;
 pub(crate) mod admin;

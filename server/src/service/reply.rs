@@ -12,6 +12,7 @@ use meridian_core::base::name::Bucket;
 use meridian_core::base::pin::Pin;
 use meridian_core::causal::context::Context;
 use meridian_core::node::Level;
+use meridian_core::query::key_news::KeyNews;
 use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Position};
 use meridian_core::replica::read::ReadResult;
 use meridian_core::replica::write::Written;
@@ -197,8 +198,17 @@ pub(crate) enum FeedEvent {
     Revisions(Vec<Arc<EntryChange>>, Option<Revision>),
     /// Whole lines of a part of a backup.
     Lines(Vec<u8>),
+    /// Changes of Redis keys.
+    KeyNews(NewsBatch),
     /// The reason why the watch ends.
     End(ServiceError),
+}
+
+/// The next changes of Redis keys.
+pub(crate) struct NewsBatch {
+    pub(crate) news: Vec<KeyNews>,
+    /// One bit for each database whose reads show no change before the feed has it.
+    pub(crate) current: u32,
 }
 
 /// The present state of a key that has changed. A deleted key has no types.

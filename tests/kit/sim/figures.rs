@@ -49,6 +49,8 @@ pub struct Figures {
     pub redis_merges: u64,
     /// Checks that a delivered message had not overtaken its write.
     pub redis_messages: u64,
+    /// Values in the caches of Redis clients that were compared with their keys.
+    pub redis_cached: u64,
     /// Flushes of a database in a shard.
     pub redis_flushes: u64,
     /// Reads of a Redis key that had to keep a time to live against a concurrent write.
@@ -175,6 +177,7 @@ impl Figures {
         self.strong.add(other.strong);
         self.redis_merges += other.redis_merges;
         self.redis_messages += other.redis_messages;
+        self.redis_cached += other.redis_cached;
         self.redis_flushes += other.redis_flushes;
         self.redis_times += other.redis_times;
         self.queue_answers += other.queue_answers;
@@ -266,6 +269,7 @@ impl fmt::Display for Figures {
         )?;
         write!(f, "strong keys: {}; ", self.strong)?;
         write!(f, "Redis: {} merged reads, {} messages; ", self.redis_merges, self.redis_messages)?;
+        write!(f, "{} cached values, ", self.redis_cached)?;
         write!(
             f,
             "{} flushes, {} kept times, {} counts; ",

@@ -232,6 +232,7 @@ struct Pending {
 }
 
 struct Simulation {
+    seed: u64,
     plan: Plan,
     options: Options,
     rng: RngStreams,
@@ -293,6 +294,7 @@ impl Simulation {
             .map(|at| Machine::new(&plan.config(at), &plan.ranges, at, OriginId(rest.random())))
             .collect();
         let mut simulation = Simulation {
+            seed,
             options: options.clone(),
             rng: RngStreams {
                 network: rng(1),

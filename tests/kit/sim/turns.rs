@@ -58,6 +58,7 @@ impl Simulation {
         let inputs = self.machines[at].next_inputs();
         let has_tick = inputs.iter().any(|input| matches!(input, Input::Tick));
         self.follow_listener(at);
+        self.open_cache(at)?;
         self.end_long_round(at)?;
         for input in inputs {
             let asked = match &input {
@@ -101,12 +102,14 @@ impl Simulation {
         }
         // A command of this turn may have found damage.
         self.follow_listener(at);
+        let cache_reads = has_tick.then(|| self.read_for_cache(at));
         let at_once = self.rng.rest.random();
         let Some(turn) = self.machines[at].end_turn(at_once) else { return self.disk_fails(at) };
         self.hash(at, &turn);
         self.check_outputs(at, &turn, &damaged_shards)?;
         self.check(at, &turn)?;
         self.check_batch(at, &turn.batch)?;
+        self.check_cache(at, &turn.outputs, cache_reads)?;
         self.observe_turn(at, &turn)?;
         if let Some(cart) = cart {
             self.judge_cart_visit(cart, &turn.outputs)?;
@@ -387,6 +390,7 @@ impl Simulation {
                 | Output::Map(_)
                 | Output::Home { .. }
                 | Output::KeptReply(_)
+                | Output::KeyNews(_)
                 | Output::Published(_)
                 | Output::PublicationDropped(_)
                 | Output::Freshness(_)

@@ -68,16 +68,28 @@ const SMALL: &str = "COPY near near REPLACE?, SINTERSTORE near near+, SUNIONSTOR
     SINTERCARD inputs card-option?, SRANDMEMBER key all, HRANDFIELD key all";
 /// Forms for keys of two databases, which may lie on different nodes.
 const ACROSS: &str = "MOVE key database, COPY key key DB database REPLACE?";
-/// Forms that need a known start: ranges by name are only defined for equal scores, one member
-/// leaves no random choice, and short numbers have exact sums. The bytes of a HyperLogLog may
-/// differ, so none is left.
+/// Forms that need a known start: Redis walks only a small sorted set by name if its scores differ,
+/// one member leaves no random choice, and short numbers have exact sums. The bytes of a
+/// HyperLogLog may differ, so none is left.
 const PREPARED: &str = "DEL same; ZADD same equal+ equal+; by-name, DEL same; ZADD same equal+ equal+; by-name, \
+    DEL same; ZADD same short-scored+ short-scored+; by-name, \
     DEL same; ZADD same scored; ZRANDMEMBER same few?, SET same short KEEPTTL; INCRBYFLOAT same float; GET same, \
     DEL same; INCRBYFLOAT same float; INCRBYFLOAT same float; INCR same, \
     HSET same A short; HINCRBYFLOAT same A float; HINCRBYFLOAT same A float; HINCRBY same A 1, \
     HDEL same B; HINCRBYFLOAT same B float, ZRANDMEMBER key no-count WITHSCORES?, \
     PFADD {t}h member*; PFADD {t}i value+; PFCOUNT {t}h {t}i; PFMERGE {t}h {t}i; PFCOUNT {t}h; TYPE {t}h; DEL {t}h {t}i, \
     DEL same; SADD same member; SRANDMEMBER same few-plain?, DEL same; HSET same field-value; HRANDFIELD same few-plain WITHVALUES?";
+/// No two members have the same weight, because Redis leaves their order open. So it does for a set
+/// that is not sorted.
+const SORTING: &str = "DEL {t}s; RPUSH {t}s sortable+ sortable+; sort, DEL {t}s; SADD {t}s sortable+ sortable+; sort, \
+    DEL {t}s; ZADD {t}s plain sortable plain sortable plain sortable; sort, \
+    DEL {t}s; LPUSH {t}s sortable+ sortable+; SORT {t}s BY NOSORT sort-option*, \
+    DEL {t}s; ZADD {t}s plain sortable plain sortable; SORT {t}s BY NOSORT sort-option*, \
+    DEL {t}s; SET {t}s A; sort, DEL {t}s; sort";
+/// The keys that the patterns of SORT name. The SORT of Redis fails if the last number that it has
+/// parsed was out of range, even in another command, so ZADD makes it parse one that is not.
+const WEIGHTS: &str = "MSET {t}1w 9 {t}2w 10 {t}10w -1 {t}1E1w 2.5 {t}-1.5w 7; HSET {t}1h F 5; HSET {t}2h F 4; \
+    HSET {t}10h F 30; HSET {t}1E1h F 2; HSET {t}-1.5h F 1; ZADD {t}ez 1.5 A";
 /// Blocking commands that find something, and so do not wait.
 const BLOCKING: &str = "RPUSH {t}q value; blocking; DEL {t}q, ZADD {t}q 1 A; blocking-pop; DEL {t}q";
 /// Rarer forms of several commands. EXISTS makes Redis drop a key that DBSIZE would still count.
@@ -92,7 +104,14 @@ const SCRIPTING: &str = "EVAL script 1 near value, EVAL script 1 near value, EVA
     EVAL_RO script 1 near value, EVAL script wrong-count, EVALSHA sha 0, SCRIPT LOAD one, SCRIPT EXISTS sha+, SCRIPT FLUSH flush-option?";
 
 /// The placeholders that stand for one of several forms, separated by `|`.
-const CHOICES: [(&str, &str); 81] = [
+const CHOICES: [(&str, &str); 85] = [
+    ("sortable", "1|1|2|2|10|10|1E1|1E1|-1.5|-1.5|A"),
+    ("sort", "SORT {t}s sort-option*|SORT {t}s sort-option* STORE near|SORT_RO {t}s sort-option*"),
+    (
+        "sort-option",
+        "ALPHA|Desc|DESC|ASC|LIMIT small small|BY {t}*w|BY {t}*h->F|GET #|GET {t}*w|GET {t}*h->F|GET {t}*h|X",
+    ),
+    ("short-scored", "plain a|plain ab|plain b|plain 1|plain c"),
     ("group", "G|G|G|G|GA|"),
     ("consumer", "A|A|AB|B|"),
     ("group-id", "0|0|0|$|old-id|-|X"),
@@ -222,7 +241,10 @@ const SHAS: [&str; 4] = [
     "e0",
 ];
 /// Scripts without errors of the language itself: Luau has other texts for those.
-const SCRIPTS: [&str; 14] = [
+const SCRIPTS: [&str; 17] = [
+    "return {struct.pack('>I2i3bdc0s', 258, -2, -1, 1.5, ARGV[1] or '', 'z'), struct.size('!4bi')}",
+    "return {struct.unpack('<dLc0', struct.pack('<dLc0', 2^40, 2, 'ab'))}",
+    "if redis.nosuch then return 1 end redis.set_repl(redis.REPL_ALL) return string.gfind('a b', '%a')()",
     "return cmsgpack.pack({1, -200, 2^40, 0.5, 0.1, true, {}, {a = ARGV[1]}}, 'b')",
     "return {cmsgpack.unpack(cmsgpack.pack({ARGV[1], {7}}, 70000))}",
     "return {KEYS, ARGV, #(ARGV[1] or '')}",
@@ -298,6 +320,7 @@ impl Generator {
             188..200 => BITS,
             200..207 => SMALL,
             207..210 if self.database == Database::Whole => ACROSS,
+            210..214 => SORTING,
             _ => ANY_TYPE,
         };
         let family = FAMILIES.iter().position(|family| *family == forms).or((forms == BITS).then_some(0));
@@ -308,11 +331,13 @@ impl Generator {
         let is_new = |form: &str| form.starts_with("XSETID") || is_queue && form.starts_with("XINFO GROUPS");
         let known = forms.split(", ").filter(|form| self.is_recent || !is_new(form));
         let form = self.pick(&known.collect::<Vec<_>>());
-        let mut commands: Vec<Words> = form.split("; ").map(|form| self.command(form)).collect();
+        let weights = WEIGHTS.split("; ").filter(|_| forms == SORTING);
+        let mut commands: Vec<Words> =
+            weights.chain(form.split("; ")).map(|form| self.command(form)).collect();
         self.family = None;
         let first = &mut commands[0];
         match self.rng.random_range(0..60) {
-            _ if forms == PREPARED || forms == BLOCKING => {}
+            _ if [PREPARED, BLOCKING, SORTING].contains(&forms) => {}
             // Before 7.2, XREAD has another error for an odd number of arguments.
             0 | 1 if first[0].starts_with(b"XREAD") && !self.is_recent => {}
             // Without a count, these pick at random.
@@ -382,6 +407,7 @@ impl Generator {
             "blank" => " 1".into(),
             "script" => self.pick(&SCRIPTS).into(),
             "last" => "+".into(),
+            "all-events" => "__key*".into(),
             "one" => ONE.into(),
             "sha" => self.pick(&SHAS).into(),
             literal => literal.into(),

@@ -48,7 +48,7 @@ fn normalized(commands: &[Words], replies: &[Frame]) -> Vec<Frame> {
             ) => items.sort(),
             ("XINFO", [reply, ..]) => blank_info(reply),
             ("XPENDING", [Frame::Array(lines), ..]) => lines.iter_mut().for_each(round_idle_time),
-            ("PUBSUB", [Frame::Array(items), ..]) if command[1] == b"CHANNELS" => items.sort(),
+            ("PUBSUB", [Frame::Array(items), ..]) if command[1].ends_with(b"CHANNELS") => items.sort(),
             (name, [reply, ..]) if name.starts_with('Z') => shorten_scores(reply),
             _ => {}
         }

@@ -3,7 +3,7 @@
 //! `REDIS_COMMANDS` sets the number of commands for databases that merge. A queue database gets a
 //! quarter as many. `REDIS_SEED` is the seed of each test's first round.
 //!
-//! Replies, error texts and the final data must be equal, with these exceptions:
+//! Replies, error texts, keyspace events and the final data must be equal, with these exceptions:
 //!
 //! - Members, fields and keys may have any order, and a scan counts as a whole iteration.
 //! - Times that count from now may differ by two minutes.

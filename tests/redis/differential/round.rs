@@ -14,13 +14,14 @@ const COMMANDS: usize = 500;
 const MAIN: usize = 0;
 const OTHER: usize = 1;
 const SUBSCRIBER: usize = 2;
+const LISTENER: usize = 3;
 
 pub(super) struct Round {
     generator: Generator,
     is_spread: bool,
     protocol: &'static str,
     /// The connections to Redis, and those to the tested server.
-    sides: [[Connection; 3]; 2],
+    sides: [[Connection; 4]; 2],
     /// All commands so far, with the way in which each was sent, and its reply.
     history: Vec<(Words, String, Frame)>,
 }
@@ -28,7 +29,7 @@ pub(super) struct Round {
 impl Round {
     /// Runs a round, and returns its number of commands, without those that read the final data.
     pub(super) fn run(servers: [SocketAddr; 2], seed: u64, database: Database) -> Result<usize> {
-        let sides = servers.map(|address| [address; 3].map(Connection::open));
+        let sides = servers.map(|address| [address; 4].map(Connection::open));
         let protocol = if seed.is_multiple_of(2) { "HELLO 2" } else { "HELLO 3" };
         let is_spread = database == Database::Spread;
         let mut round =
@@ -39,8 +40,17 @@ impl Round {
             repeat_until(connection, "FLUSHDB", "OK");
         }
         round.plain(MAIN, &["FLUSHALL", "SCRIPT FLUSH"])?;
+        // The events of several homes have no common order.
+        let has_events = database == Database::Whole && seed % 4 < 2;
+        if has_events {
+            round.plain(LISTENER, &["CONFIG SET notify-keyspace-events KEA", "PSUBSCRIBE all-events"])?;
+        }
         while round.history.len() < COMMANDS {
+            let first = round.history.len();
             round.step()?;
+            if has_events {
+                round.compare_events(first)?;
+            }
         }
         let count = round.history.len();
         round.compare_data().context("the final data")?;
@@ -169,9 +179,11 @@ impl Round {
     fn publish(&mut self) -> Result<()> {
         self.greet(SUBSCRIBER);
         let change = "SUBSCRIBE channel|SUBSCRIBE channel|UNSUBSCRIBE channel|PSUBSCRIBE [AB]|\
-            PSUBSCRIBE A*B|PUNSUBSCRIBE [AB]|PING value?|GET key|SUBSCRIBE";
+            PSUBSCRIBE A*B|PUNSUBSCRIBE [AB]|SSUBSCRIBE channel|SSUBSCRIBE channel|SUNSUBSCRIBE channel|\
+            PING value?|GET key|SUBSCRIBE";
         self.plain(SUBSCRIBER, &[change, change, change, change, change, "SUBSCRIBE END"])?;
-        let publish = "PUBLISH channel value|PUBSUB NUMSUB channel*|PUBSUB CHANNELS glob?";
+        let publish = "PUBLISH channel value|PUBSUB NUMSUB channel*|PUBSUB CHANNELS glob?|\
+            SPUBLISH channel value|PUBSUB SHARDNUMSUB channel*|PUBSUB SHARDCHANNELS glob?";
         self.plain(MAIN, &[publish, publish, publish, publish, "PUBLISH END X"])?;
         let mut messages = [Vec::new(), Vec::new()];
         for (side, messages) in self.sides.iter_mut().zip(&mut messages) {
@@ -185,6 +197,32 @@ impl Round {
             repeat_until(&mut self.sides[1][SUBSCRIBER], "SELECT 16", "OK");
         }
         Ok(())
+    }
+
+    /// Compares the keyspace events of the commands from `first` on in the history.
+    fn compare_events(&mut self, first: usize) -> Result<()> {
+        let mut events = [Vec::new(), Vec::new()];
+        for (side, events) in self.sides.iter_mut().zip(&mut events) {
+            side[OTHER].pipeline(&["SET END 1", "DEL END"])?;
+            while events.last().is_none_or(|last: &String| !last.ends_with(r#":del", "END"]"#)) {
+                events.push(brief(&side[LISTENER].receive()?));
+            }
+        }
+        let [expected, actual] = &events;
+        let Some(at) = expected.iter().zip(actual).position(|(one, other)| one != other) else {
+            return Ok(());
+        };
+        let commands = self.history[first..]
+            .iter()
+            .map(|(words, way, reply)| format!("  {} ({way}) -> {:.100}\n", shown(words), brief(reply)));
+        let around =
+            |events: &[String]| events[at.saturating_sub(2)..events.len().min(at + 3)].join("\n      ");
+        bail!(
+            "the events differ after\n{}    Redis:\n      {}\n    tested:\n      {}",
+            String::from_iter(commands),
+            around(expected),
+            around(actual)
+        )
     }
 
     fn compare_data(&mut self) -> Result<()> {

@@ -66,7 +66,7 @@ src/service/backup/lines.rs STALL_TIME_MAX
 cli/src/transfer/format.rs RECORD_BYTES_MAX
 # Redis
 redis/src/codec.rs REQUEST_BYTES_MAX
-src/resp/connection.rs GREETING_BYTES_MAX
+src/resp/requests.rs GREETING_BYTES_MAX
 redis/src/codec.rs INLINE_BYTES_MAX
 redis/src/call.rs ROWS_MAX
 src/config/memory.rs UNIT_ROWS_MIN
@@ -79,6 +79,8 @@ redis/src/lua/limits.rs READER_TIME_MAX MEMORY_BYTES_MAX
 src/resp/link.rs UNSENT_BYTES_MAX STALL_TIME_MAX
 src/node/channels/inbox.rs INBOX_BYTES_MAX
 src/node/channels/topics.rs CHANNELS_BYTES_MAX PATTERNS_BYTES_MAX
+src/resp/tracking.rs PREFIXES_MAX
+src/resp/tracked.rs INVALIDATIONS_BYTES_MAX
 src/net/pool.rs UNCOUNTED_BYTES
 src/service/jobs/memory.rs WAIT_TIME_MAX
 src/resp/holdings.rs PACE_BYTES PACE_TIME
@@ -95,7 +97,8 @@ src/auth/ticket.rs TICKET_MS
 src/auth/audit.rs REFUSALS_MAX
 ";
 const MEMORY: &str = "server/src/config/memory.rs";
-const SHARES: [&str; 7] = ["requests", "replies", "relayed", "turns", "messages", "events", "queue_unit"];
+const SHARES: [&str; 8] =
+    ["requests", "replies", "relayed", "turns", "messages", "tracked", "events", "queue_unit"];
 
 const SIZES: [(u64, &str); 3] = [(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")];
 const TIMES: [(u64, &str); 4] = [(86_400_000, "days"), (3_600_000, "h"), (1_000, "s"), (1, "ms")];

@@ -9,7 +9,7 @@ pub(crate) const WRONG_MS: u64 = 60_000;
 
 /// Cluster time in milliseconds since 1970: the time on which a majority of the data nodes' clocks
 /// agree.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterTime(pub u64);
 
 /// One life of a key. Its number is about the cluster time at which the life began.

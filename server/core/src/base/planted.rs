@@ -257,6 +257,8 @@ pub enum Bug {
     KeyInRequestLog,
     /// Channels: a publication does not wait for the writes before it.
     EarlyPublication,
+    /// News of keys: a repair changes keys, and caches are not told.
+    RepairUntold,
     /// Durability: a read of a damaged row answers that the key does not exist.
     AbsenceAnswered,
     /// Durability: accepts deltas of other nodes without enough free disk space.

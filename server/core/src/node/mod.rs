@@ -52,6 +52,7 @@ use clients::channels::Channels;
 pub use clients::channels::HOLD_MS;
 pub use clients::condition::{Condition, Wait, Waited};
 pub use clients::level::Level;
+use clients::news::{AppliedDelta, NewsLog};
 pub use clients::operation::{Operation, Reply, Request};
 use clients::receipts::KeyWindow;
 use clients::requests::DefaultTtls;
@@ -115,6 +116,7 @@ pub struct Node {
     early_polls: EarlyPolls,
     waits: Waits,
     channels: Channels,
+    news: NewsLog,
     homes: QueueHomes,
     settling: Settling,
     demands: Demands,
@@ -206,6 +208,7 @@ impl Node {
             early_polls: EarlyPolls::default(),
             waits: Waits::default(),
             channels: Channels::new(origin, planted),
+            news: NewsLog::new(planted),
             stepped_ms: 0,
             repairs: Repairs::default(),
             sources: Sources::new(origin),
@@ -302,6 +305,7 @@ impl Node {
                 self.homes.is_stopping = true;
                 self.decide_with(step, Coordinator::retire)?;
             }
+            Input::WantKeyNews(is_wanted) => self.news.set_wanted(is_wanted, self.cluster_time(now)),
             Input::WantHome(shard) => self.homes.want(shard, now.mono_ms),
             Input::Room(room) => {
                 self.tell_strong(step, |strong, _| strong.set_room(room))?;
@@ -370,6 +374,7 @@ impl Node {
         self.end_turn_of_waits();
         self.homes.end_turn(&self.membership, &mut self.turn, self.config.planted);
         self.end_channels();
+        self.news.end_turn(&mut self.turn);
         self.log_epoch.advance(&mut self.turn.batch, self.versions.own(), &self.config);
         self.settling.write(&mut self.turn.batch, self.applied > 0);
         if self.applied != self.applied_written {
@@ -481,9 +486,13 @@ impl Node {
         if let Some(ReceiptChange::Add(request)) = &delta.receipts {
             self.key_window.take_key(request.key);
         }
+        let (is_of_command, now) = (self.unit.is_some(), || self.cluster_time(step.now));
+        let news = self.news.is_wanted().then(|| AppliedDelta { delta, now: now(), is_of_command });
         let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
-        self.shards[shard].replica.apply(&mut draft, delta, self.log_epoch.number)?;
+        let replica = &mut self.shards[shard].replica;
+        let news = news.map(|applied| (applied, self.news.before(replica, &draft, applied)));
+        replica.apply(&mut draft, delta, self.log_epoch.number)?;
         self.applied = self.applied.wrapping_add(1);
-        Ok(())
+        news.map_or(Ok(()), |(applied, before)| self.news.after(replica, &mut draft, applied, before))
     }
 }

@@ -15,6 +15,8 @@ pub(crate) struct BeforeWrites {
     applied: u64,
     /// Number of fresh deltas.
     fresh: usize,
+    /// Number of news of keys.
+    news: usize,
     /// The written shards, ascending.
     shards: SmallVec<[ShardId; 8]>,
 }
@@ -22,8 +24,15 @@ pub(crate) struct BeforeWrites {
 impl BeforeWrites {
     pub(crate) fn new(node: &mut Node) -> BeforeWrites {
         node.turn.batch.set_savepoint();
-        let (origins, fresh) = (node.origins.len(), node.fresh.count());
-        BeforeWrites { clock: node.clock, origins, applied: node.applied, fresh, shards: SmallVec::new() }
+        let (origins, fresh, news) = (node.origins.len(), node.fresh.count(), node.news.len());
+        BeforeWrites {
+            clock: node.clock,
+            origins,
+            applied: node.applied,
+            fresh,
+            news,
+            shards: SmallVec::new(),
+        }
     }
 
     /// Returns the number of fresh deltas before the writes.
@@ -47,6 +56,7 @@ impl BeforeWrites {
             (node.clock, node.applied) = (self.clock, self.applied);
             node.origins.truncate(self.origins);
             node.fresh.truncate(self.fresh);
+            node.news.truncate(self.news);
             self.shards.into_iter().for_each(|shard| node.update_jobs(shard));
         }
     }

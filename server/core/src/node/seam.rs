@@ -9,6 +9,7 @@ use crate::cluster::room::Room;
 use crate::message::Message;
 use crate::message::publication::Publication;
 use crate::message::queue_round::KeptReply;
+use crate::query::key_news::KeyNews;
 use crate::store::storage::{Batch, StorageError};
 use crate::strong::{StrongAnswer, StrongCall, StrongContent};
 use alloc::boxed::Box;
@@ -99,6 +100,8 @@ pub enum Input {
     /// and what does not fit, and pulls or repairs it later. (The shell refuses clients' writes
     /// itself.) Deltas of the system shard are applied in any case.
     Room(Room),
+    /// True if somebody listens to [`Output::KeyNews`] from now on.
+    WantKeyNews(bool),
     /// The time that syncs of the disk take, in milliseconds, if they stay slow; 0 when they are
     /// fast again. A leader with a slow disk hands its office over.
     SlowSyncs(u64),
@@ -264,6 +267,8 @@ pub enum Output {
         /// Figures of the repair.
         figures: Figures,
     },
+    /// The changes of keys of Redis databases in this turn, in their order.
+    KeyNews(Vec<KeyNews>),
     /// An edit has stored arrays of a document as one value each. To be counted.
     ArraysFolded {
         /// Their number.

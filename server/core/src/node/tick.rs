@@ -41,6 +41,7 @@ impl Node {
         self.catch_up.forget_caught_up(&self.shards, &self.membership);
         self.pull_due(now);
         self.repairs_due(step)?;
+        self.news.find_due(&self.shards, time);
         self.scrub_due(now);
         self.erase_due(step)?;
         self.readiness_due(now.mono_ms);

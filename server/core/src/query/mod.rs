@@ -8,4 +8,5 @@ pub mod dump;
 pub mod feed;
 pub mod rehearsal;
 pub mod plain_key;
+pub mod key_news;
 pub mod inspect;

@@ -101,6 +101,12 @@ fn ttl(json: &[u8]) -> Option<Ttl> {
     Ttl::from_ms(core::str::from_utf8(json).ok()?.parse().ok()?)
 }
 
+/// True if the write of a policy names a type for some operation.
+pub fn names_types(write: &Write) -> bool {
+    let Write::Map(ops) = write else { return false };
+    ops.iter().any(|op| op.path.fields().first().is_some_and(|name| name.as_bytes() == DEFAULTS.as_bytes()))
+}
+
 /// Returns the key of a bucket's policy in [`Bucket::policies`].
 pub fn key_of(bucket: &Bucket) -> Key {
     Key::new(bucket.as_str().as_bytes()).expect("every bucket name is a valid key")

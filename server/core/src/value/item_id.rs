@@ -73,6 +73,11 @@ impl ItemId {
         Some(ItemId::pushed(number, StepTag(random.to_be_bytes())))
     }
 
+    /// Returns the end at which the item, or the one beside which it was inserted, was pushed.
+    pub(crate) fn end(&self) -> End {
+        if number(&self.0) < MIDDLE { End::Front } else { End::Back }
+    }
+
     /// Returns bytes that sort like the ids.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0

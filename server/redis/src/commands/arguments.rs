@@ -96,6 +96,11 @@ pub(crate) fn name(words: &[Vec<u8>]) -> String {
     String::from_utf8_lossy(&words[0]).to_ascii_lowercase()
 }
 
+/// Returns the name of a command, which is one of `names`.
+pub(crate) fn among(words: &[Vec<u8>], names: &[&'static str]) -> &'static str {
+    names.iter().find(|name| is(&words[0], name)).expect("the table gives the function only these commands")
+}
+
 /// The arguments of a command that picks members or fields at random.
 pub(crate) struct Draw {
     /// True if the reply is one of them, and no list.

@@ -42,14 +42,19 @@ pub(crate) fn bitfield(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
     let (mut string, lifetime) = strings::read_for_change(call, &keys[0])?;
     let length = end.unwrap_or(0).div_ceil(8);
     // A change counts for WATCH even if a later one undoes it.
-    let mut has_changed = string.len() < length;
+    let (has_grown, mut has_changed) = (string.len() < length, false);
     strings::extend(call, &mut string, length)?;
-    let replies = fields
+    let replies: Vec<Reply> = fields
         .iter()
         .map(|field| field.run(&mut string, &mut has_changed).map_or(Reply::Null, Reply::Integer))
         .collect();
-    if has_changed {
+    if has_grown || has_changed {
         strings::write(call, &keys[0], &string, lifetime)?;
+    }
+    // As in Redis, there is no event if each change has failed for its overflow.
+    let is_done = |(field, reply): (&BitField, &Reply)| field.change.is_some() && *reply != Reply::Null;
+    if has_changed || has_grown && fields.iter().zip(&replies).any(is_done) {
+        call.notify(&keys[0], "setbit");
     }
     Ok(Reply::Array(replies))
 }

@@ -44,6 +44,7 @@ pub(crate) fn setbit(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
         strings::extend(call, &mut string, at / 8 + 1)?;
         set(&mut string, at, bit);
         strings::write(call, &keys[0], &string, lifetime)?;
+        call.notify(&keys[0], "setbit");
     }
     Ok(old.into())
 }
@@ -133,10 +134,7 @@ pub(crate) fn bitop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     }
     // A shorter string goes on with zeros.
     result[shortest..].iter_mut().for_each(|own| *own = combine(*own, 0));
-    if result.is_empty() {
-        values::delete(call, target)?;
-    } else {
-        strings::write(call, target, &result, Lifetime::Unlimited)?;
-    }
-    Ok(Reply::count(result.len()))
+    values::store(call, target, (result.len(), "set"), |call| {
+        strings::write(call, target, &result, Lifetime::Usual)
+    })
 }

@@ -14,6 +14,7 @@ pub(crate) fn incrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     let amount = integer(&words[2])?;
     call.prepare(&keys[0], PlainType::Bounded, |_, _| Ok(()))?;
     let value = add(call, &keys[0], amount)?;
+    call.notify(&keys[0], "incrby");
     // Concurrent increments may have taken the value beyond 64 bits.
     Ok(value.try_into().map_or_else(|_| Reply::bulk(value.to_string()), Reply::Integer))
 }

@@ -15,9 +15,11 @@ pub(crate) fn rename(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     call.may_read(source)?;
     call.exists(source)?.then_some(()).ok_or(Error::NO_KEY)?;
     let is_renamed =
-        source.key != target.key && copy_to(call, source, call.database, target, !spares_target)?;
+        source.key != target.key && copy_to(call, source, call.database, target, !spares_target)?.is_some();
     if is_renamed {
         values::delete(call, source)?;
+        call.notify(source, "rename_from");
+        call.notify(target, "rename_to");
     }
     Ok(if spares_target { is_renamed.into() } else { Reply::OK })
 }
@@ -31,19 +33,32 @@ pub(crate) fn copy(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
             to = database(options.next().filter(|_| is(option, "db")).ok_or(Error::SYNTAX)?)?;
         }
     }
-    Ok(copy_to(call, &keys[0], to, &keys[1], replaces)?.into())
+    let Some((to, target)) = copy_to(call, &keys[0], to, &keys[1], replaces)? else {
+        return Ok(false.into());
+    };
+    in_database(call, to, |call| call.notify(&target, "copy_to"));
+    Ok(true.into())
 }
 
 pub(crate) fn move_key(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let is_moved = copy_to(call, &keys[0], database(&words[2])?, &keys[0], false)?;
-    if is_moved {
-        values::delete(call, &keys[0])?;
-    }
-    Ok(is_moved.into())
+    let Some((to, target)) = copy_to(call, &keys[0], database(&words[2])?, &keys[0], false)? else {
+        return Ok(false.into());
+    };
+    values::delete(call, &keys[0])?;
+    call.notify(&keys[0], "move_from");
+    in_database(call, to, |call| call.notify(&target, "move_to"));
+    Ok(true.into())
 }
 
-/// Copies a key with its expiry time. Returns false if it is absent, or if the target stays.
-fn copy_to(call: &mut Call<'_>, source: &Name, to: u8, target: &Name, replaces: bool) -> Result<bool, Error> {
+/// Copies a key with its expiry time. Returns the database and the name of the copy; `None` if the
+/// key is absent, or if the target stays.
+fn copy_to(
+    call: &mut Call<'_>,
+    source: &Name,
+    to: u8,
+    target: &Name,
+    replaces: bool,
+) -> Result<Option<(u8, Name)>, Error> {
     let to = call.aliases.resolve(to);
     if to == call.database && source.key == target.key {
         return Err(Error::of("ERR source and destination objects are the same"));
@@ -57,11 +72,11 @@ fn copy_to(call: &mut Call<'_>, source: &Name, to: u8, target: &Name, replaces: 
         return Err(Error::CROSS_SLOT);
     }
     if !call.exists(source)? || !replaces && in_database(call, to, |call| call.exists(target))? {
-        return Ok(false);
+        return Ok(None);
     }
     let (content, expiry) =
         call.read(source, |key, budget| Ok((Content::read(key, budget)?, key.expiry())))?;
-    in_database(call, to, |call| content.store(call, target, expiry)).map(|()| true)
+    in_database(call, to, |call| content.store(call, target, expiry)).map(|()| Some((to, target.clone())))
 }
 
 fn in_database<T>(call: &mut Call<'_>, database: u8, run: impl FnOnce(&mut Call<'_>) -> T) -> T {

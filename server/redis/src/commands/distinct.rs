@@ -54,7 +54,11 @@ fn add(call: &mut Call<'_>, name: &Name, added: Sketch, converts: bool) -> Resul
 
 pub(crate) fn pfadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     call.budget.spend(words.len().min(SKETCH_ROWS), 0)?;
-    add(call, &keys[0], Sketch::of(words[2..].iter().map(Vec::as_slice)), false).map(Reply::from)
+    let is_changed = add(call, &keys[0], Sketch::of(words[2..].iter().map(Vec::as_slice)), false)?;
+    if is_changed {
+        call.notify(&keys[0], "pfadd");
+    }
+    Ok(is_changed.into())
 }
 
 pub(crate) fn pfcount(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
@@ -63,5 +67,7 @@ pub(crate) fn pfcount(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outc
 
 pub(crate) fn pfmerge(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
     let all = union(call, keys)?;
-    add(call, &keys[0], all, true).map(|_| Reply::OK)
+    add(call, &keys[0], all, true)?;
+    call.notify(&keys[0], "pfadd");
+    Ok(Reply::OK)
 }

@@ -17,7 +17,9 @@ use meridian_core::value::decimal::Decimal;
 
 pub(crate) fn incrbyfloat(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let old = call.prepare(&keys[0], PlainType::String, values::string)?.flatten();
-    add(call, &keys[0], None, old.as_deref().unwrap_or(b"0"), &words[2]).map(Reply::bulk)
+    let sum = add(call, &keys[0], None, old.as_deref().unwrap_or(b"0"), &words[2])?;
+    call.notify(&keys[0], "incrbyfloat");
+    Ok(Reply::bulk(sum))
 }
 
 pub(crate) fn hincrbyfloat(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -29,7 +31,9 @@ pub(crate) fn hincrbyfloat(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]
         call.prepare(&keys[0], PlainType::Hash, |key, budget| values::field(key, &field, budget))?.flatten();
     let old = old.as_deref().unwrap_or(b"0");
     float(old).or(Err(Error::of("ERR hash value is not a float")))?;
-    add(call, &keys[0], Some(field), old, &words[3]).map(Reply::bulk)
+    let sum = add(call, &keys[0], Some(field), old, &words[3])?;
+    call.notify(&keys[0], "hincrbyfloat");
+    Ok(Reply::bulk(sum))
 }
 
 /// Adds a number to a key or a field whose value is `old`. Returns the sum.

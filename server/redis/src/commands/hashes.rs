@@ -85,6 +85,7 @@ pub(crate) fn hset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     let added = named.len() - existing.unwrap_or(0);
     if added > 0 || !is(&words[0], "hsetnx") {
         values::set_fields(call, &keys[0], &fields, Lifetime::Usual)?;
+        call.notify(&keys[0], "hset");
     }
     Ok(if is(&words[0], "hmset") { Reply::OK } else { Reply::count(added) })
 }
@@ -93,7 +94,9 @@ pub(crate) fn hdel(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     let fields = parse_fields(&words[2..])?;
     call.budget.spend(fields.len(), 0)?;
     call.prepare(&keys[0], PlainType::Hash, |_, _| Ok(()))?;
-    values::remove_fields(call, &keys[0], &fields).map(Reply::count)
+    let removed = values::remove_fields(call, &keys[0], &fields)?;
+    call.notify_removal(&keys[0], "hdel", removed)?;
+    Ok(Reply::count(removed))
 }
 
 pub(crate) fn hincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -114,5 +117,6 @@ pub(crate) fn hincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
         }
         written => drop(written?),
     }
+    call.notify(&keys[0], "hincrby");
     Ok(Reply::Integer(sum))
 }

@@ -41,7 +41,7 @@ pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome 
     let mut deleted = 0;
     for name in keys {
         deleted += usize::from(call.exists(name)?);
-        values::delete(call, name)?;
+        values::delete_and_notify(call, name)?;
     }
     Ok(Reply::count(deleted))
 }
@@ -89,10 +89,8 @@ pub(crate) fn expire(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
         None => xx || gt,
         Some(present_ms) => nx || gt && time_ms <= present_ms || lt && time_ms >= present_ms,
     };
-    match until(time_ms, call.now()) {
-        _ if is_refused => {}
-        Some(lifetime) => drop(call.write(&keys[0], Write::Touch, None, lifetime)?),
-        None => values::delete(call, &keys[0])?,
+    if !is_refused {
+        values::expire(call, &keys[0], until(time_ms, call.now()))?;
     }
     Ok((!is_refused).into())
 }
@@ -101,6 +99,7 @@ pub(crate) fn persist(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outc
     let expires = expiry(call, &keys[0])?.flatten().is_some();
     if expires {
         call.write(&keys[0], Write::Touch, None, Lifetime::Unlimited)?;
+        call.notify(&keys[0], "persist");
     }
     Ok(expires.into())
 }

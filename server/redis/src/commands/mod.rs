@@ -18,6 +18,7 @@ pub(crate) mod lists;
 pub(crate) mod streams;
 pub(crate) mod distinct;
 pub(crate) mod copies;
+pub(crate) mod sort;
 pub(crate) mod sizes;
 pub(crate) mod keys;
 mod cursors;

@@ -3,13 +3,10 @@
 use super::arguments::is;
 use super::scans::pattern;
 use crate::call::{Call, Name, Outcome};
+use crate::channels::{self, CHANNELS};
 use crate::error::{Error, quoted};
 use crate::glob;
 use crate::reply::Reply;
-use meridian_core::base::name::KEY_BYTES_MAX;
-
-/// The database as whose keys channels count for rights.
-const CHANNELS: u8 = 0;
 
 pub(crate) fn ping(_: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
     match words {
@@ -26,37 +23,41 @@ pub(crate) fn time(call: &mut Call<'_>, _: &[Name], _: &[Vec<u8>]) -> Outcome {
     ))
 }
 
+/// Runs PUBLISH and SPUBLISH.
 pub(crate) fn publish(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
-    let [_, channel, payload] = words else { unreachable!("PUBLISH has two arguments") };
-    if channel.len() > KEY_BYTES_MAX {
-        return Err(Error::size("ERR channel too long: the limit is 4096 bytes"));
-    }
-    call.terms.check(CHANNELS, channel, true)?;
+    let [command, name, payload] = words else { unreachable!("PUBLISH has two arguments") };
+    let channel = channels::inner_name(name, is(command, "spublish"))?;
+    call.terms.check(CHANNELS, name, true)?;
     call.terms.check_value(payload.len())?;
     call.budget.spend(1, payload.len())?;
     call.has_written = true;
-    call.messages.push((channel.clone(), payload.clone()));
-    Ok(Reply::count(call.audience.receivers(channel)))
+    let receivers = call.audience.receivers(&channel);
+    call.messages.push((channel, payload.clone()));
+    Ok(Reply::count(receivers))
 }
 
 pub(crate) fn pubsub(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
     call.terms.check(CHANNELS, &call.terms.prefix, false)?;
     match (&words[1], &words[2..]) {
-        (name, channels) if is(name, "numsub") => {
+        (name, asked) if is(name, "numsub") || is(name, "shardnumsub") => {
             let mut counts = Vec::new();
-            for channel in channels {
+            for channel in asked {
                 call.terms.check(CHANNELS, channel, false)?;
-                counts
-                    .extend([Reply::bulk(channel.clone()), Reply::count(call.audience.subscribers(channel))]);
+                // Nobody can subscribe to an invalid name.
+                let inner = channels::inner_name(channel, is(name, "shardnumsub"));
+                let count = inner.map_or(0, |inner| call.audience.subscribers(&inner));
+                counts.extend([Reply::bulk(channel.clone()), Reply::count(count)]);
             }
             Ok(Reply::Array(counts))
         }
-        (name, rest @ ([] | [_])) if is(name, "channels") => {
+        (name, rest @ ([] | [_])) if is(name, "channels") || is(name, "shardchannels") => {
             let pattern = pattern(rest.first().map_or(b"*", Vec::as_slice))?;
-            let mut names = call.audience.names();
-            names.retain(|name| name.starts_with(&call.terms.prefix));
-            names.retain(|name| rest.is_empty() || glob::matches(pattern, name));
-            Ok(Reply::Array(names.into_iter().map(Reply::Bulk).collect()))
+            let all = call.audience.names();
+            let mut names: Vec<_> = all.iter().map(|inner| channels::outer_name(inner)).collect();
+            names.retain(|(_, is_shard)| *is_shard == is(name, "shardchannels"));
+            names.retain(|(name, _)| name.starts_with(&call.terms.prefix));
+            names.retain(|(name, _)| rest.is_empty() || glob::matches(pattern, name));
+            Ok(Reply::Array(names.into_iter().map(|(name, _)| Reply::bulk(name)).collect()))
         }
         (name, []) if is(name, "numpat") => Ok(Reply::count(call.audience.patterns())),
         (name, _) => Err(format!(

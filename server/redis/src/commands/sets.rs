@@ -36,16 +36,28 @@ fn has(call: &mut Call<'_>, name: &Name, members: &[Member]) -> Result<Vec<bool>
     Ok(found.unwrap_or_else(|| vec![false; members.len()]))
 }
 
-fn change(call: &mut Call<'_>, name: &Name, members: &[Member], op: fn(Vec<Member>) -> SetOp) -> Outcome {
+fn change(
+    call: &mut Call<'_>,
+    name: &Name,
+    members: &[Member],
+    op: fn(Vec<Member>) -> SetOp,
+) -> Result<usize, Error> {
     call.prepare(name, PlainType::Set, |_, _| Ok(()))?;
-    values::change_members(call, name, members, op, Lifetime::Usual).map(Reply::count)
+    values::change_members(call, name, members, op, Lifetime::Usual)
 }
 
 /// Runs SADD and SREM.
 pub(crate) fn sadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let members = parse_members(&words[2..])?;
     call.budget.spend(members.len(), words.iter().map(Vec::len).sum())?;
-    change(call, &keys[0], &members, if is(&words[0], "sadd") { SetOp::Add } else { SetOp::Remove })
+    let adds = is(&words[0], "sadd");
+    let changed = change(call, &keys[0], &members, if adds { SetOp::Add } else { SetOp::Remove })?;
+    if !adds {
+        call.notify_removal(&keys[0], "srem", changed)?;
+    } else if changed > 0 {
+        call.notify(&keys[0], "sadd");
+    }
+    Ok(Reply::count(changed))
 }
 
 pub(crate) fn smembers(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
@@ -74,8 +86,12 @@ pub(crate) fn smove(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     let Some(is_member) = found else { return Ok(false.into()) };
     call.prepare(target, PlainType::Set, |_, budget| budget.spend(2, 0))?;
     if is_member && source.key != target.key {
-        values::change_members(call, target, &member, SetOp::Add, Lifetime::Usual)?;
+        let added = values::change_members(call, target, &member, SetOp::Add, Lifetime::Usual)?;
         change(call, source, &member, SetOp::Remove)?;
+        call.notify_removal(source, "srem", 1)?;
+        if added > 0 {
+            call.notify(target, "sadd");
+        }
     }
     Ok(is_member.into())
 }
@@ -88,10 +104,12 @@ pub(crate) fn combine(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
 /// Runs SUNIONSTORE, SINTERSTORE and SDIFFSTORE.
 pub(crate) fn store(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     keys[1..].iter().try_for_each(|source| call.may_read(source))?;
-    let members = combined(call, &keys[1..], &arguments::name(words))?;
-    values::delete(call, &keys[0])?;
-    values::change_members(call, &keys[0], &members, SetOp::Add, Lifetime::Unlimited)
-        .map(|_| Reply::count(members.len()))
+    let name = arguments::among(words, &["sdiffstore", "sinterstore", "sunionstore"]);
+    let members = combined(call, &keys[1..], name)?;
+    values::store(call, &keys[0], (members.len(), name), |call| {
+        values::delete(call, &keys[0])?;
+        values::change_members(call, &keys[0], &members, SetOp::Add, Lifetime::Usual)
+    })
 }
 
 pub(crate) fn sintercard(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -144,6 +162,7 @@ pub(crate) fn spop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         call.prepare(name, PlainType::Set, |key, budget| pick(key, count.unwrap_or(1), seed, budget))?;
     let mut picked = picked.unwrap_or_default();
     values::change_members(call, name, &picked, SetOp::Remove, Lifetime::Usual)?;
+    call.notify_removal(name, "spop", picked.len())?;
     Ok(if count.is_some() {
         reply(picked)
     } else {

@@ -35,7 +35,7 @@ pub(super) fn write(call: &mut Call<'_>, name: &Name, value: &[u8], lifetime: Li
 
 /// Reads a string for a write that changes a part of it, and returns the lifetime of that write.
 pub(super) fn read_for_change(call: &mut Call<'_>, name: &Name) -> Result<(Vec<u8>, Lifetime), Error> {
-    Ok(read(call, name)?.map_or((Vec::new(), Lifetime::Unlimited), |old| (old, KEEP)))
+    Ok(read(call, name)?.map_or((Vec::new(), Lifetime::Usual), |old| (old, KEEP)))
 }
 
 /// Appends zeros to a string that is shorter than `length`.
@@ -114,7 +114,7 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
     let Options { must_exist, gets, has_flag, time } = Options::parse(&words[3..], true)?;
     let lifetime = match time {
         Some((form, time)) => form.lifetime(time, call.now(), words)?,
-        None => Some(if has_flag { KEEP } else { Lifetime::Unlimited }),
+        None => Some(if has_flag { KEEP } else { Lifetime::Usual }),
     };
     let old = gets.then(|| read_old(call, name)).transpose()?;
     if let Some(must_exist) = must_exist
@@ -128,9 +128,16 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
     }
     match lifetime {
         // What is left of an absent key has no time to keep.
-        Some(KEEP) if !call.exists(name)? => write(call, name, &words[2], Lifetime::Unlimited)?,
+        Some(KEEP) if !call.exists(name)? => write(call, name, &words[2], Lifetime::Usual)?,
         Some(lifetime) => write(call, name, &words[2], lifetime)?,
         None => values::delete(call, name)?,
+    }
+    call.notify(name, "set");
+    if time.is_some() {
+        call.notify(name, "expire");
+    }
+    if lifetime.is_none() {
+        call.notify(name, "expired");
     }
     Ok(old.map_or(Reply::OK, Reply::from))
 }
@@ -155,18 +162,22 @@ pub(crate) fn setex(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     let form = if is(&words[0], "setex") { TimeForm::EX } else { TimeForm::PX };
     let lifetime =
         form.lifetime(&words[2], call.now(), words)?.expect("a positive time from now has not passed");
-    write(call, &keys[0], &words[3], lifetime).map(|()| Reply::OK)
+    write(call, &keys[0], &words[3], lifetime)?;
+    call.notify(&keys[0], "set");
+    call.notify(&keys[0], "expire");
+    Ok(Reply::OK)
 }
 
 pub(crate) fn getset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let old = read_old(call, &keys[0])?;
-    write(call, &keys[0], &words[2], Lifetime::Unlimited)?;
+    write(call, &keys[0], &words[2], Lifetime::Usual)?;
+    call.notify(&keys[0], "set");
     Ok(old.into())
 }
 
 pub(crate) fn getdel(call: &mut Call<'_>, keys: &[Name], _: &[Vec<u8>]) -> Outcome {
     let old = read_old(call, &keys[0])?;
-    values::delete(call, &keys[0])?;
+    values::delete_and_notify(call, &keys[0])?;
     Ok(old.into())
 }
 
@@ -175,9 +186,14 @@ pub(crate) fn getex(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     let Options { has_flag, time, .. } = Options::parse(&words[2..], false)?;
     let Some(value) = read_old(call, name)? else { return Ok(Reply::Null) };
     match time.map(|(form, time)| form.lifetime(time, call.now(), words)).transpose()? {
-        Some(Some(lifetime)) => drop(call.write(name, Write::Touch, None, lifetime)?),
-        Some(None) => values::delete(call, name)?,
-        None if has_flag => drop(call.write(name, Write::Touch, None, Lifetime::Unlimited)?),
+        Some(lifetime) => values::expire(call, name, lifetime)?,
+        None if has_flag => {
+            let expires = call.read(name, |key, _| Ok(key.expiry().is_some()))?;
+            call.write(name, Write::Touch, None, Lifetime::Unlimited)?;
+            if expires {
+                call.notify(name, "persist");
+            }
+        }
         None => {}
     }
     Ok(Reply::Bulk(value))
@@ -187,7 +203,8 @@ pub(crate) fn mset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     let values = new_values(call, words)?;
     call.budget.spend(keys.len(), values.clone().map(Vec::len).sum())?;
     for (name, value) in keys.iter().zip(values) {
-        values::set(call, name, value, Lifetime::Unlimited)?;
+        values::set(call, name, value, Lifetime::Usual)?;
+        call.notify(name, "set");
     }
     Ok(Reply::OK)
 }
@@ -219,6 +236,7 @@ pub(crate) fn append(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     let (mut value, lifetime) = read_for_change(call, &keys[0])?;
     value.extend_from_slice(&words[2]);
     write(call, &keys[0], &value, lifetime)?;
+    call.notify(&keys[0], "append");
     Ok(Reply::count(value.len()))
 }
 
@@ -229,6 +247,7 @@ pub(crate) fn setrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) ->
         extend(call, &mut value, offset + part.len())?;
         value[offset..][..part.len()].copy_from_slice(part);
         write(call, &keys[0], &value, lifetime)?;
+        call.notify(&keys[0], "setrange");
     }
     Ok(Reply::count(value.len()))
 }
@@ -265,6 +284,7 @@ fn add(call: &mut Call<'_>, name: &Name, amount: i64) -> Outcome {
         written => written?,
     };
     let Written::Counter(sum) = written else { unreachable!("{written:?} is of no counter") };
+    call.notify(name, "incrby");
     // Concurrent increments may have taken the number beyond 64 bits.
     Ok(i64::try_from(sum).map_or_else(|_| Reply::bulk(sum.to_string()), Reply::Integer))
 }

@@ -1,8 +1,9 @@
 //! Reading and writing values of any size. Large ones are read in pages and written in parts, so
 //! that the limits of core's reads and writes do not show.
 
-use crate::call::{Budget, Call, Name};
+use crate::call::{Budget, Call, Name, Outcome};
 use crate::error::Error;
+use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::base::name::{ContentType, Member};
 use meridian_core::base::path::Field;
@@ -218,6 +219,40 @@ pub(crate) fn set(call: &mut Call<'_>, name: &Name, value: &[u8], lifetime: Life
 /// Deletes a key, also one that is absent at this node: it may only have expired here.
 pub(crate) fn delete(call: &mut Call<'_>, name: &Name) -> Result<(), Error> {
     replace(call, name, &|| Write::Delete, Lifetime::Usual)
+}
+
+/// Deletes a key for a command that has the event `del` if the key exists.
+pub(crate) fn delete_and_notify(call: &mut Call<'_>, name: &Name) -> Result<(), Error> {
+    let existed = call.exists_for_events(name)? == Some(true);
+    delete(call, name)?;
+    if existed {
+        call.notify(name, "del");
+    }
+    Ok(())
+}
+
+/// Gives a key that exists a time to live, or deletes it if the time has passed.
+pub(crate) fn expire(call: &mut Call<'_>, name: &Name, lifetime: Option<Lifetime>) -> Result<(), Error> {
+    let Some(lifetime) = lifetime else { return delete_and_notify(call, name) };
+    call.write(name, Write::Touch, None, lifetime)?;
+    call.notify(name, "expire");
+    Ok(())
+}
+
+/// Replaces a key by the result of a command, which has `count` elements and the keyspace `event`.
+pub(crate) fn store<T>(
+    call: &mut Call<'_>,
+    name: &Name,
+    (count, event): (usize, &'static str),
+    write: impl FnOnce(&mut Call<'_>) -> Result<T, Error>,
+) -> Outcome {
+    if count == 0 {
+        delete_and_notify(call, name)?;
+    } else {
+        write(call)?;
+        call.notify(name, event);
+    }
+    Ok(Reply::count(count))
 }
 
 fn replace(

@@ -9,7 +9,7 @@ use mlua::{Error, Function, Lua, LuaOptions, Result, StdLib, Table, Value, VmSta
 use super::limits::{self, MEMORY_BYTES_MAX, ScriptTime, check_limits, failure, reach};
 use super::script::{Script, sha1_hex};
 use super::values::{list, string, to_lua, to_reply, to_words};
-use super::{json, msgpack};
+use super::{json, msgpack, structs};
 use crate::reply::Reply;
 
 /// Maximum memory of a state between two scripts. A larger state is replaced, so that compiled
@@ -21,7 +21,7 @@ const REHEARSAL_BYTES_MAX: [usize; 2] = [4 << 20, 1 << 20];
 /// A function that `sandbox.luau` calls. It raises the error as a string.
 type Native = fn(&Lua, &Value) -> Result<Value>;
 
-const NATIVES: [(&str, Native); 8] = [
+const NATIVES: [(&str, Native); 11] = [
     ("encode", json::encode),
     ("decode", |lua, text| json::decode(lua, &bytes_of(text)?)),
     ("pack", |lua, values| msgpack::pack(lua, table_of(values)?)),
@@ -29,6 +29,16 @@ const NATIVES: [(&str, Native); 8] = [
         let input = table_of(input)?;
         msgpack::unpack(lua, &bytes_of(&input.raw_get("text")?)?, input.raw_get("limit")?)
     }),
+    ("struct_pack", |lua, input| {
+        let input = table_of(input)?;
+        structs::pack(lua, &bytes_of(&input.raw_get("layout")?)?, input)
+    }),
+    ("struct_unpack", |lua, input| {
+        let input = table_of(input)?;
+        let (layout, text) = (bytes_of(&input.raw_get("layout")?)?, bytes_of(&input.raw_get("text")?)?);
+        structs::unpack(lua, &layout, &text, &input.raw_get("position")?)
+    }),
+    ("struct_size", |_, layout| structs::size(&bytes_of(layout)?)),
     ("sha1hex", |lua, text| string(lua, sha1_hex(&bytes_of(text)?).as_bytes())),
     ("log", log),
     ("reach", |_, text| Err(reach(String::from_utf8_lossy(&bytes_of(text)?)))),

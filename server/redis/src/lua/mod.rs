@@ -7,6 +7,7 @@ mod script;
 mod values;
 mod json;
 mod msgpack;
+mod structs;
 mod machine;
 #[cfg(test)]
 mod tests;

@@ -31,21 +31,6 @@ local function keep(library: any, names: string): any
     return library
 end
 
--- Returns a metatable that raises an error for each of the names, and calls `other` for the rest.
-local function refusing(prefix: string, names: string, other: any): any
-    local refused = {}
-    for name in string.gmatch(names, "%S+") do
-        refused[name] = true
-    end
-    local function index(_: any, name: any): any
-        if refused[name] then
-            error(prefix .. name .. " is not supported by Meridian", 2)
-        end
-        return other and other(name)
-    end
-    return table.freeze({ __index = index, __metatable = false })
-end
-
 local function to_string(...: any): string
     local value = ...
     return if type(value) == "number" then format("%.14g", value) else tostring(...)
@@ -129,7 +114,10 @@ function redis.replicate_commands(): boolean
     return true
 end
 
-setmetatable(redis, refusing("redis.", "setresp set_repl acl_check_cmd breakpoint debug"))
+-- Every write is replicated, whatever a script asks for.
+redis.REPL_NONE, redis.REPL_AOF, redis.REPL_REPLICA, redis.REPL_SLAVE, redis.REPL_ALL = 0, 1, 2, 2, 3
+
+function redis.set_repl() end
 
 -- The library `cjson`.
 
@@ -148,10 +136,6 @@ function cjson.decode(text: any): any
     end
     return checked(native.decode(to_string(text)))
 end
-
-setmetatable(cjson, refusing("cjson.", [[new decode_invalid_numbers decode_max_depth
-    encode_invalid_numbers encode_keep_buffer encode_max_depth encode_number_precision
-    encode_sparse_array]]))
 
 -- The library `cmsgpack`.
 
@@ -185,6 +169,33 @@ end
 
 function cmsgpack.unpack(text: any): ...any
     return select(2, cmsgpack.unpack_limit(text, math.huge))
+end
+
+-- The library `struct`.
+
+local struct = {}
+
+local function text_of(value: any, position: number, name: string): string
+    if not is_text(value) then
+        error(format("bad argument #%d to '%s' (string expected, got %s)", position, name, type(value)), 3)
+    end
+    return to_string(value)
+end
+
+function struct.pack(layout: any, ...: any): string
+    return checked(native.struct_pack({ layout = text_of(layout, 1, "pack"), ... }))
+end
+
+-- Returns the values, and the position after them.
+function struct.unpack(layout: any, text: any, position: any): ...any
+    local found = checked(native.struct_unpack({
+        layout = text_of(layout, 1, "unpack"), text = text_of(text, 2, "unpack"), position = tonumber(position or 1),
+    }))
+    return unpack(found)
+end
+
+function struct.size(layout: any): number
+    return checked(native.struct_size(text_of(layout, 1, "size")))
 end
 
 -- The library `bit`. Unlike those of `bit32`, its results have a sign.
@@ -228,6 +239,8 @@ for _, name in { "find", "gmatch", "gsub", "match" } do
     end
 end
 
+strings.gfind = strings.gmatch
+
 local tables = keep(table.clone(table), "concat foreach foreachi getn insert maxn remove")
 
 -- Compares in Lua, where the limits are checked.
@@ -270,7 +283,7 @@ local globals: any = {
     rawset = rawset, select = select, setmetatable = setmetatable, tonumber = tonumber,
     tostring = to_string, type = type,
     bit = bit, cjson = cjson, cmsgpack = cmsgpack, math = maths, redis = redis, server = redis,
-    string = strings, table = tables,
+    string = strings, struct = struct, table = tables,
 }
 globals._G = globals
 
@@ -298,13 +311,18 @@ function globals.xpcall(run: any, handle: any, ...: any): ...any
     return unless_limit(xpcall(run, handle_unless_limit, ...))
 end
 
-setmetatable(inputs, refusing("", "struct coroutine load loadstring collectgarbage gcinfo",
-    function(name: any)
-        error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 3)
-    end))
+-- As in Redis, a missing global is an error. A missing function of a library is nil.
+local lacking = { coroutine = true, load = true, loadstring = true, collectgarbage = true, gcinfo = true }
+local function refuse_global(_: any, name: any)
+    if lacking[name] then
+        error(name .. " is not supported by Meridian", 2)
+    end
+    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+end
+setmetatable(inputs, table.freeze({ __index = refuse_global, __metatable = false }))
 
 setmetatable(globals, { __index = inputs, __metatable = false })
-for _, shared in { globals, bit, cjson, cmsgpack, maths, redis, strings, tables, getmetatable("") } do
+for _, shared in { globals, bit, cjson, cmsgpack, maths, redis, strings, struct, tables, getmetatable("") } do
     native.freeze(shared)
 end
 

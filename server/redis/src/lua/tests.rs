@@ -42,8 +42,20 @@ fn errors_name_the_script_and_the_line() {
         ("redis.call('echo', {})", "arguments must be strings or integers"),
         ("return (", "ERR Error compiling script (new function): user_script:1: "),
         ("\x06\x03\0\0\x01", "ERR Error compiling script"),
-        ("struct.pack(1)", "struct is not supported"),
-        ("redis.setresp(3)", "redis.setresp is not supported"),
+        ("coroutine.create(type)", "coroutine is not supported"),
+        ("redis.setresp(3)", "attempt to call a nil value"),
+        ("struct.pack('y')", "user_script:1: invalid format option 'y'"),
+        ("struct.pack('c3', 'ab')", "string too short"),
+        ("struct.pack('i')", "bad argument #2 to 'pack' (number expected)"),
+        ("struct.unpack('i', 'abc')", "data string too short"),
+        ("struct.unpack('dc0', struct.pack('d', 1e300))", "data string too short"),
+        ("struct.unpack('b', 'a', 1e300)", "data string too short"),
+        ("struct.unpack('c0', 'a')", "needs a previous size"),
+        ("struct.size('s')", "no fixed size"),
+    ]);
+    expect(&[
+        ("return {type(redis.setresp), type(cjson.new), type(redis.breakpoint)}", "*3 $3 nil $3 nil $3 nil"),
+        ("redis.set_repl(redis.REPL_ALL) return string.gfind('a b', '%a')()", "$1 a"),
     ]);
     assert!(Script::new(b"#!lua flags=allow-oom,no-writes\n").is_read_only());
     assert!(!Script::new(b"#!lua\n").is_read_only());

@@ -143,8 +143,8 @@ impl EventText {
         let mut text = Vec::new();
         match event {
             FeedEvent::End(error) => put_event(&mut text, "end", &error.problem),
-            // Only a backup has these.
-            FeedEvent::Lines(_) => {}
+            // No watch has these.
+            FeedEvent::Lines(_) | FeedEvent::KeyNews(_) => {}
             FeedEvent::Bookmark(cursor) => {
                 put_bookmark(&mut text, self.service.tokens.feed(&self.selection, &cursor));
             }

@@ -19,6 +19,8 @@ use inbox::SharedPublication;
 pub use inbox::{Delivery, SubscriberInbox};
 use meridian_core::base::id::{Dot, NodeId};
 use meridian_core::message::publication::Publication;
+use meridian_redis::channels::{self, CHANNELS};
+use meridian_redis::terms::Terms;
 use missed::{Arrivals, PublishedChannels};
 pub use missed::{LastArrival, LaterChannels};
 use shapes::ChannelShapes;
@@ -72,6 +74,8 @@ struct Tables {
 /// One subscription.
 struct Subscriber {
     inbox: Arc<SubscriberInbox>,
+    /// The rights of the client.
+    terms: Arc<Terms>,
     /// Time of the monotonic clock at which it began, in milliseconds.
     since_ms: u64,
     /// The first version of the own subscriptions that has it.
@@ -157,10 +161,19 @@ impl Channels {
     ///
     /// # Errors
     /// The topic is new, and the node has too many.
-    pub fn subscribe(&self, topic: &Topic, inbox: &Arc<SubscriberInbox>) -> Result<(), TooManyTopics> {
+    pub fn subscribe(
+        &self,
+        topic: &Topic,
+        inbox: &Arc<SubscriberInbox>,
+        terms: &Arc<Terms>,
+    ) -> Result<(), TooManyTopics> {
         let mut tables = self.lock();
-        let subscriber =
-            Subscriber { inbox: inbox.clone(), since_ms: clock::mono_ms(), version: tables.version + 1 };
+        let subscriber = Subscriber {
+            inbox: inbox.clone(),
+            terms: terms.clone(),
+            since_ms: clock::mono_ms(),
+            version: tables.version + 1,
+        };
         self.shapes.add(&topic.name);
         tables.own.entry(topic)?.entry(Arc::as_ptr(inbox).addr()).or_insert(subscriber);
         self.announce(tables, topic);
@@ -189,13 +202,35 @@ impl Channels {
 
     /// Puts a publication into the inboxes of its subscribers at this node.
     pub(super) fn deliver(&self, publication: &Publication) {
+        self.deliver_about(publication, CHANNELS, channels::outer_name(&publication.channel).0);
+    }
+
+    /// Like [`Channels::deliver`], for the channel and the payload of an event of a key.
+    pub fn deliver_event(&self, (channel, payload): (Vec<u8>, Vec<u8>), database: u8, key: &[u8]) {
+        self.deliver_about(&Publication { channel: channel.into(), payload: payload.into() }, database, key);
+    }
+
+    /// True if a subscriber at this node may get keyspace events.
+    pub fn has_event_subscribers(&self) -> bool {
+        self.lock().own.of_events().next().is_some()
+    }
+
+    /// Closes those subscribers, unless they have subscribed after a time.
+    pub fn close_event_subscribers(&self, until_ms: u64) {
+        let tables = self.lock();
+        let subscribers = tables.own.of_events().flat_map(BTreeMap::values);
+        subscribers.filter(|it| it.since_ms <= until_ms).for_each(|it| it.inbox.overrun());
+    }
+
+    /// Delivers a publication to the subscribers that may read a key.
+    fn deliver_about(&self, publication: &Publication, database: u8, key: &[u8]) {
         let tables = self.lock();
         let matching: Vec<_> = tables.own.matching(&publication.channel).collect();
         let receivers = matching.iter().map(|(_, inboxes)| inboxes.len()).sum();
         let shared =
             Arc::new(SharedPublication::new(publication.clone(), receivers, self.unread_bytes.clone()));
         for (pattern, inboxes) in matching {
-            for Subscriber { inbox, .. } in inboxes.values() {
+            for Subscriber { inbox, .. } in inboxes.values().filter(|it| it.terms.may_read(database, key)) {
                 inbox.push(Delivery { pattern: pattern.cloned(), shared: shared.clone() });
             }
         }

@@ -1,7 +1,8 @@
 //! Channels and patterns, and a table with a value for each of them.
 
-use meridian_redis::glob;
+use meridian_redis::{channels, events, glob};
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// Maximum size of the channel names that have subscribers at one node, in bytes. Each counts 64
@@ -83,12 +84,25 @@ impl<T: Default> Topics<T> {
         })
     }
 
+    /// Iterates over the values of the topics that may get keyspace events.
+    pub(super) fn of_events(&self) -> impl Iterator<Item = &T> {
+        let named =
+            self.kinds[0].range::<[u8], _>((Bound::Included(events::CHANNEL_START), Bound::Unbounded));
+        let named = named.take_while(|(name, _)| name.starts_with(events::CHANNEL_START));
+        let named = named.filter(|(name, _)| events::may_get_events(name, false));
+        named
+            .chain(self.kinds[1].iter().filter(|(pattern, _)| events::may_get_events(pattern, true)))
+            .map(|(_, value)| value)
+    }
+
     /// Returns the value of a channel, and those of the patterns that match it.
     pub(super) fn matching<'a>(
         &'a self,
         channel: &[u8],
     ) -> impl Iterator<Item = (Option<&'a Arc<[u8]>>, &'a T)> {
-        let patterns = self.kinds[1].iter().filter(|(pattern, _)| glob::matches(pattern, channel));
+        let (_, is_shard) = channels::outer_name(channel);
+        let patterns =
+            self.kinds[1].iter().filter(move |(pattern, _)| !is_shard && glob::matches(pattern, channel));
         let named = self.of_channel(channel).map(|value| (None, value));
         named.into_iter().chain(patterns.map(|(pattern, value)| (Some(pattern), value)))
     }

@@ -79,6 +79,8 @@ pub(in crate::service) enum PeerCall {
     Popped(PopId),
     /// Nodes know it since format 11.
     Repeated(RepeatedCall),
+    /// Asks for the news of the Redis keys in these shards, also since format 11.
+    KeyNews(ShardSet),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -113,7 +115,7 @@ wire_enums! {
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
         15 HomeJob(call), 16 Bundle(calls), 17 Await(call), 18 HomeWrite(call), 19 HomeBatch(call),
-        20 Popped(id), 21 Repeated(call)
+        20 Popped(id), 21 Repeated(call), 22 KeyNews(shards)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }
@@ -263,7 +265,8 @@ wire_enums! {
     Reached { 1 Local, 2 Level { level, acks }, 3 Unconfirmed { acks, wanted } }
     OperationReply { 1 Read(found), 2 Written(written), 3 Failed(error) }
     FeedEvent {
-        1 Changes(keys), 2 Bookmark(cursor), 3 End(error), 4 Revisions(changes, reached), 5 Lines(bytes)
+        1 Changes(keys), 2 Bookmark(cursor), 3 End(error), 4 Revisions(changes, reached), 5 Lines(bytes),
+        6 KeyNews(batch)
     }
     Precision { 1 Exact, 2 Sampled, 3 TooLow }
     Entry { 1 Key(listed), 2 Prefix(prefix) }

@@ -10,6 +10,7 @@ use crate::net::pool::{Reservation, UNCOUNTED_BYTES};
 use crate::peers::CallStream;
 use crate::peers::quic::frame;
 use crate::service::error::ServiceError;
+use crate::service::key_news::source::ServedShards;
 use crate::service::local;
 use crate::service::reply::{Feed, JobReply, Served};
 use crate::service::request::CallOptions;
@@ -162,6 +163,9 @@ async fn answer(
             return service.backup_shard(caller, options, shard).await.map(opened);
         }
         PeerCall::BackupStrong(revision) => return service.backup_copy(&options, revision).await.map(opened),
+        PeerCall::KeyNews(shards) => {
+            return ServedShards { service: service.clone(), shards }.open().await.map(opened);
+        }
         PeerCall::Watch(call) => return service.watch(caller, options, &call).await.map(opened),
         PeerCall::StrongWatch(call) => return service.watch_strong_here(&call).await.map(opened),
     };

@@ -1,10 +1,15 @@
-//! The writes of one client, for its WAIT.
+//! The writes of one client, for its WAIT, and for tracking with NOLOOP.
 
 use meridian_core::base::id::{Dot, ShardId};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::mem;
 
 /// Number of deltas that are noted before the first ones are dropped.
 const DELTAS_MIN: usize = 16;
+
+/// Number of recent deltas that are known at least. The client hears of an older one after all.
+const RECENT_MIN: usize = 2_048;
 
 /// The deltas of a client's writes. Few clients ever wait, so a write only appends to a list.
 #[derive(Default)]
@@ -12,16 +17,34 @@ pub(crate) struct WrittenShards {
     deltas: Vec<(ShardId, Dot)>,
     /// The length of the list after the last time that it was shortened.
     kept: usize,
+    /// The recent deltas and those before them, if they are needed.
+    recent: Option<[BTreeSet<(ShardId, Dot)>; 2]>,
 }
 
 impl WrittenShards {
     /// Adds deltas. When the list has doubled, only the last ones stay.
     pub(super) fn add(&mut self, deltas: Vec<(ShardId, Dot)>) {
+        if let Some([young, old]) = &mut self.recent {
+            if young.len() >= RECENT_MIN {
+                *old = mem::take(young);
+            }
+            young.extend(&deltas);
+        }
         self.deltas.extend(deltas);
         if self.deltas.len() > DELTAS_MIN.max(2 * self.kept) {
             keep_last(&mut self.deltas);
             self.kept = self.deltas.len();
         }
+    }
+
+    /// Begins or ends to remember all recent deltas.
+    pub(crate) fn keep_recent(&mut self, is_needed: bool) {
+        self.recent = is_needed.then(|| self.recent.take().unwrap_or_default());
+    }
+
+    /// True if a delta is among those.
+    pub(crate) fn has_recent(&self, delta: (ShardId, Dot)) -> bool {
+        self.recent.iter().flatten().any(|deltas| deltas.contains(&delta))
     }
 
     /// Returns the last delta of each origin in each shard.

@@ -5,6 +5,7 @@
 //! when it had sent only a part of a command, the nodes must only agree on that key.
 
 mod boards;
+mod caches;
 mod chain;
 mod eras;
 mod era_keys;
@@ -48,6 +49,7 @@ pub(super) struct RedisClients {
     /// The keys that clients write now.
     written: [Option<usize>; KEYS],
     announcements: Announcements,
+    caches: caches::ClientCaches,
     /// The lists and streams. Clients write the last one.
     queues: Vec<queues::QueueEdits>,
     homes: homes::QueueClients,

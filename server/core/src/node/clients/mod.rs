@@ -7,6 +7,7 @@ pub(super) mod completeness;
 mod open_wait;
 pub(super) mod waits;
 pub(super) mod channels;
+pub(super) mod news;
 pub(super) mod unit;
 mod key_floor;
 pub(super) mod receipts;

@@ -237,7 +237,7 @@ impl Node {
     }
 
     /// Makes the delta of a write, without applying it. Returns `None` if what the key hides must
-    /// be deleted first. No policy applies to a plain key.
+    /// be deleted first. Of a policy, only the time to live applies to a plain key.
     pub(crate) fn prepare(
         &mut self,
         step: Step<'_>,
@@ -262,10 +262,13 @@ impl Node {
             Author { origin: replica.author(), clock: &mut self.clock, wall_ms, is_pinned, is_switched };
         let policies =
             Policies { rows: &rows, origins, replica: &self.shards[self.config.shards.system()].replica };
-        let default_ttl = if is_plain {
-            Ok(None)
-        } else {
+        let default_ttl = if !is_plain {
             policies.default_ttl(&mut self.default_ttls, key.bucket, request)?
+        } else if is_switched {
+            // Few databases have a policy, so none fails while the system shard is being rebuilt.
+            policies.default_ttl(&mut self.default_ttls, key.bucket, request)?.or(Ok(None))
+        } else {
+            Ok(None)
         };
         let default_type = |write: &Write| {
             let default = if is_plain { None } else { policies.default_of(key.bucket, write)? };

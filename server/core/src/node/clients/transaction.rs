@@ -6,6 +6,7 @@
 //! reader or peer has seen it by then. Peers may show a part of the kept writes for a while,
 //! but never a part of a [unit](super::unit).
 
+use super::news::NewsLog;
 use super::unit::UNIT_BYTES_MAX;
 use crate::base::expiry::ClusterTime;
 use crate::base::id::{Dot, NodeId, ShardId};
@@ -33,7 +34,9 @@ pub struct Transaction<'a> {
     before: Option<BeforeWrites>,
     /// True if kept writes to a queue database have done more than remove.
     has_added: bool,
-    is_of_removal: bool,
+    /// True if the next writes belong to a command that a nearly full disk takes. Peers with such a
+    /// disk then take all of them, also the push of a move.
+    pub is_of_removal: bool,
 }
 
 impl Node {
@@ -121,13 +124,7 @@ impl Transaction<'_> {
         read(source).map_err(|error| self.refuse(shard, error.into()))
     }
 
-    /// Says if the next writes belong to a command that a nearly full disk takes. Peers with such a
-    /// disk then take all of them, also the push of a move.
-    pub fn set_removal(&mut self, is_removal: bool) {
-        self.is_of_removal = is_removal;
-    }
-
-    /// Writes a key. The policy of its bucket does not apply.
+    /// Writes a key. Of the policy of its bucket, only the time to live applies.
     ///
     /// # Errors
     /// Those of [`Transaction::check`], and the refusals of a write. Nothing is written then. A
@@ -223,6 +220,17 @@ impl Transaction<'_> {
             "a message follows writes that may be undone"
         );
         self.node.publish(self.step.now, channel, payload, to);
+    }
+
+    /// Returns the news of this turn, if somebody listens. Events are undone with the writes that
+    /// are not kept, and so are all those of a round: each holder derives them when it applies it.
+    pub fn news(&mut self) -> Option<&mut NewsLog> {
+        if !self.node.news.is_wanted() {
+            return None;
+        }
+        // A command may have an event without a write.
+        self.before.get_or_insert_with(|| BeforeWrites::new(self.node));
+        Some(&mut self.node.news)
     }
 
     /// Sets the savepoints that a write to a bucket needs.

@@ -34,7 +34,7 @@ impl Node {
         if let StorageError::Io(_) = error {
             return Err(error);
         }
-        let Node { shards, turn, .. } = self;
+        let Node { shards, turn, news, .. } = self;
         let state = &mut shards[shard];
         if let Some(dot) = rows::damaged_delta(&error, shard)
             && !state.replica.is_out_of_service()
@@ -43,6 +43,7 @@ impl Node {
             turn.changed.insert(shard);
             turn.outputs.push(Output::Unread { shard, deltas: 1 });
         } else if !matches!(state.replica.status(), ReplicaStatus::Quarantined | ReplicaStatus::Ruined) {
+            news.miss(shard);
             if let Some(repair) = state.quarantine(&mut turn.batch) {
                 turn.outputs.push(repair.close(shard));
             }

@@ -384,6 +384,7 @@ impl Node {
     ) -> Result<(), StorageError> {
         let Step { now, disk } = step;
         self.end_purge(shard);
+        self.news.miss(shard);
         let state = &mut self.shards[shard];
         let accepts =
             matches!(state.replica.status(), ReplicaStatus::InService | ReplicaStatus::Installing { .. });

@@ -7,7 +7,7 @@
 //! - Members, fields and keys of a format before 10 are counted once.
 //! - Rows that a range tombstone or a wipe hides are purged.
 //! - Logs are cut (`log_limit`, `log_epoch`), and rows before their beginning removed.
-//! - Expired keys are deleted (`expire`).
+//! - Expired keys are announced (`clients::news`), and deleted (`expire`).
 //! - A replica with a damaged row is rebuilt (`rebuild`).
 
 pub(super) mod purge_round;
@@ -33,6 +33,7 @@ impl Node {
     /// True if the shell should give time for [`Input::Work`](super::Input).
     pub fn has_work(&self) -> bool {
         self.jobs.has_portions()
+            || self.news.has_due()
             || self.strong.as_ref().is_some_and(Strong::has_garbage)
             || self.wants_round()
     }
@@ -98,6 +99,9 @@ impl Node {
 
     /// Does a portion of each job that a shard needs.
     pub(crate) fn work(&mut self, step: Step<'_>) -> Result<(), StorageError> {
+        let now = self.cluster_time(step.now);
+        let mut draft = Draft { disk: step.disk, batch: &mut self.turn.batch, origins: &mut self.origins };
+        self.news.announce_expired(&self.shards, &mut draft, now, self.config.portion_rows)?;
         // Clients can write more than a portion between two steps. The logs would fill the disk.
         if let Some(before) = self.long_log_bytes {
             for _ in 0..log_limit::PORTIONS_MAX {

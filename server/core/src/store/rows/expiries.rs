@@ -4,7 +4,7 @@
 //! present time, so prolonging a key writes no row. The key of the row says everything, so its
 //! value is not read.
 
-use super::keys::{self, META_EXPIRY};
+use super::keys::{self, KeyRef, META_EXPIRY};
 use super::sealed::{corrupt, put_row};
 use crate::base::expiry::ClusterTime;
 use crate::base::id::ShardId;
@@ -28,6 +28,11 @@ pub(super) fn put_expiry(batch: &mut Batch, head: &[u8], due: ClusterTime) {
     put_row(batch, Space::Meta, row, Vec::new());
 }
 
+/// Adds a further row for a key.
+pub(crate) fn add_expiry(batch: &mut Batch, key: KeyRef<'_>, due: ClusterTime) {
+    put_expiry(batch, &[&keys::heads(key.shard, key.bucket), key.key.as_bytes()].concat(), due);
+}
+
 /// Deletes a row. If the key expires later, adds a row for that time.
 pub(crate) fn replace_expiry(batch: &mut Batch, shard: ShardId, row: &ExpiryRow, due: Option<ClusterTime>) {
     let head = [&keys::heads(shard, &row.bucket), row.key.as_bytes()].concat();
@@ -45,8 +50,30 @@ pub(crate) fn scan_expiries(
     from: ClusterTime,
     visit: &mut dyn FnMut(ExpiryRow) -> ControlFlow<()>,
 ) -> Result<(), StorageError> {
+    scan_from(disk, shard, &from.0.to_be_bytes(), visit)
+}
+
+/// Visits the rows of a shard that follow a row, or all of them.
+pub(crate) fn scan_expiries_after(
+    disk: &dyn Read,
+    shard: ShardId,
+    last: Option<&ExpiryRow>,
+    visit: &mut dyn FnMut(ExpiryRow) -> ControlFlow<()>,
+) -> Result<(), StorageError> {
+    let next = |ExpiryRow { due, bucket, key }: &ExpiryRow| {
+        [&due.0.to_be_bytes(), &keys::heads(shard, bucket)[2..], key.as_bytes(), &[0]].concat()
+    };
+    scan_from(disk, shard, &last.map(next).unwrap_or_default(), visit)
+}
+
+fn scan_from(
+    disk: &dyn Read,
+    shard: ShardId,
+    from: &[u8],
+    visit: &mut dyn FnMut(ExpiryRow) -> ControlFlow<()>,
+) -> Result<(), StorageError> {
     let prefix = keys::shard_row(META_EXPIRY, shard);
-    disk.scan(Space::Meta, &prefix, &[&prefix[..], &from.0.to_be_bytes()].concat(), &mut |row, _| {
+    disk.scan(Space::Meta, &prefix, &[&prefix[..], from].concat(), &mut |row, _| {
         let found = decode(row).ok_or_else(|| corrupt(Space::Meta, row, "invalid expiry in key"))?;
         Ok(visit(found))
     })

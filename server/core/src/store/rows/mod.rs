@@ -201,7 +201,9 @@ pub(crate) use counts::{
     CountedRow, get_counts, get_coverage, get_key_count, put_counts, put_coverage, put_key_count,
     rows_of_field, wrong_counts,
 };
-pub(crate) use expiries::{first_expiry, replace_expiry, scan_expiries};
+pub(crate) use expiries::{
+    ExpiryRow, add_expiry, first_expiry, replace_expiry, scan_expiries, scan_expiries_after,
+};
 pub(crate) use former_slots::{FormerSlot, get_former_slot, keep_former_slot};
 pub(crate) use keys::{META_STRONG, META_STRONG_HEADER};
 pub(crate) use keys::{counter_of, double_of, heads, location, owner, receipt_key, slot_of};

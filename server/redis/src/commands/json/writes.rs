@@ -5,7 +5,7 @@ use super::access::{self, NO_KEY};
 use super::path::JsonPath;
 use super::reads::length;
 use crate::call::{Call, Name, Outcome};
-use crate::commands::arguments::{integer, is};
+use crate::commands::arguments::{self, integer, is};
 use crate::commands::values;
 use crate::error::Error;
 use crate::reply::Reply;
@@ -42,8 +42,9 @@ pub(crate) fn set(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
         }
         Some(_) => return Ok(Reply::Null),
     }
-    let action = if is(&words[0], "json.merge") { JsonAction::Merge(value) } else { JsonAction::Set(value) };
-    write(call, &keys[0], path, action).map(|()| Reply::OK)
+    let event = arguments::among(words, &["json.merge", "json.set"]);
+    let action = if event == "json.merge" { JsonAction::Merge(value) } else { JsonAction::Set(value) };
+    write(call, &keys[0], path, action, event).map(|()| Reply::OK)
 }
 
 pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -53,8 +54,8 @@ pub(crate) fn del(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outc
     })?;
     match found.flatten() {
         None => return Ok(false.into()),
-        Some(_) if path.steps.is_empty() => values::delete(call, &keys[0])?,
-        Some(_) => write(call, &keys[0], path, JsonAction::Remove)?,
+        Some(_) if path.steps.is_empty() => values::delete_and_notify(call, &keys[0])?,
+        Some(_) => write(call, &keys[0], path, JsonAction::Remove, "json.del")?,
     }
     Ok(true.into())
 }
@@ -72,7 +73,7 @@ pub(crate) fn numincrby(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -
     let sum = match old {
         Some(Some(old)) if Decimal::vanishes(old.as_str().as_bytes()) => return Err(NO_AMOUNT),
         Some(Some(_)) => {
-            write(call, &keys[0], path, JsonAction::Increment(amount))?;
+            write(call, &keys[0], path, JsonAction::Increment(amount), "json.numincrby")?;
             // Only the number as it was set tells whether the sum has a point.
             call.read_as(&keys[0], PlainType::Json, |key, budget| access::value(key, path, budget))?
         }
@@ -95,7 +96,7 @@ pub(crate) fn arrappend(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -
     let old =
         call.prepare(&keys[0], PlainType::Json, |key, budget| length(key, path, budget))?.ok_or(NO_KEY)?;
     if let Some(Some(_)) = old {
-        write(call, &keys[0], path, JsonAction::Push(Json::array(items)))?;
+        write(call, &keys[0], path, JsonAction::Push(Json::array(items)), "json.arrappend")?;
     }
     path.reply(old.map(|old| old.map(|length| Reply::count(length + words[3..].len()))), "an array")
 }
@@ -108,7 +109,7 @@ pub(crate) fn arrinsert(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -
     if let Some(Some(length)) = old {
         let position = usize::try_from(index).ok().or_else(|| length.checked_add_signed(index as isize));
         let position = position.filter(|position| *position <= length).ok_or(OUT_OF_BOUNDS)?;
-        write(call, &keys[0], path, JsonAction::Insert(position, Json::array(items)))?;
+        write(call, &keys[0], path, JsonAction::Insert(position, Json::array(items)), "json.arrinsert")?;
     }
     path.reply(old.map(|old| old.map(|length| Reply::count(length + words[4..].len()))), "an array")
 }
@@ -128,7 +129,7 @@ pub(crate) fn arrpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     })?;
     let (length, popped) = found.ok_or(NO_KEY)?;
     if let Some((item, _)) = &popped {
-        write(call, &keys[0], item, JsonAction::Remove)?;
+        write(call, &keys[0], item, JsonAction::Remove, "json.arrpop")?;
     }
     let popped = popped.map_or(Reply::Null, |(_, value)| Reply::bulk(value.as_str()));
     path.reply(length.map(|length| length.map(|_| popped)), "an array")
@@ -139,8 +140,16 @@ fn value(call: &Call<'_>, word: &[u8]) -> Result<Json, Error> {
     Json::parse(word).map_err(|error| format!("ERR {error}").into())
 }
 
-fn write(call: &mut Call<'_>, name: &Name, path: &JsonPath, action: JsonAction) -> Result<(), Error> {
+fn write(
+    call: &mut Call<'_>,
+    name: &Name,
+    path: &JsonPath,
+    action: JsonAction,
+    event: &'static str,
+) -> Result<(), Error> {
     let step = |(text, is_index): (&String, &bool)| JsonStep { text: text.clone(), is_index: *is_index };
     let path = path.steps.iter().zip(&path.indexes).map(step).collect();
-    access::write(call, name, JsonOp { path, action }, Lifetime::Usual)
+    access::write(call, name, JsonOp { path, action }, Lifetime::Usual)?;
+    call.notify(name, event);
+    Ok(())
 }

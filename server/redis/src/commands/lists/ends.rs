@@ -16,6 +16,14 @@ fn end_of(words: &[Vec<u8>]) -> End {
     if words[0][usize::from(blocks(words))].eq_ignore_ascii_case(&b'l') { End::Front } else { End::Back }
 }
 
+fn push_event(end: End) -> &'static str {
+    if end == End::Front { "lpush" } else { "rpush" }
+}
+
+fn pop_event(end: End) -> &'static str {
+    if end == End::Front { "lpop" } else { "rpop" }
+}
+
 fn parse_end(word: &[u8]) -> Result<End, Error> {
     [("left", End::Front), ("right", End::Back)]
         .into_iter()
@@ -33,8 +41,11 @@ pub(crate) fn lpush(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
         .iter()
         .filter(|_| exists || words[0].len() == "lpush".len())
         .map(|value| values::blob(value));
-    elements::push(call, &keys[0], end_of(words), blobs, Lifetime::Usual)
-        .map(|count| Reply::count(count as usize))
+    let count = elements::push(call, &keys[0], end_of(words), blobs, Lifetime::Usual)?;
+    if count > 0 {
+        call.notify(&keys[0], push_event(end_of(words)));
+    }
+    Ok(Reply::count(count as usize))
 }
 
 /// Runs LPOP and RPOP.
@@ -91,6 +102,8 @@ pub(crate) fn lmove(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     call.prepare(target, PlainType::List, |_, budget| budget.spend(1, item.blob.value.len()))?;
     elements::push(call, target, to, [item.blob.clone()], Lifetime::Usual)?;
     elements::change_list(call, source, [ListOp::Remove(item.id)], Lifetime::Usual)?;
+    call.notify(target, push_event(to));
+    call.notify_removal(source, pop_event(from), 1)?;
     Ok(Reply::Bulk(item.blob.value))
 }
 
@@ -101,6 +114,7 @@ fn pop_one(call: &mut Call<'_>, name: &Name, end: End) -> Result<Option<Blob>, E
     else {
         return Ok(None);
     };
+    call.notify_removal(name, pop_event(end), 1)?;
     call.budget.spend(1, item.blob.value.len()).map(|()| Some(item.blob))
 }
 
@@ -115,5 +129,6 @@ fn pop(call: &mut Call<'_>, name: &Name, end: End, wanted: u64) -> Result<Option
     })?;
     let Some((count, items)) = found else { return Ok(None) };
     elements::trim(call, name, Type::List, end, count, count - items.len() as u64)?;
+    call.notify_removal(name, pop_event(end), items.len())?;
     Ok(Some(Reply::Array(items.into_iter().map(|item| Reply::Bulk(item.blob.value)).collect())))
 }

@@ -47,6 +47,7 @@ pub(crate) fn lset(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         [ListOp::Replace(item.id, values::blob(&words[3]))],
         Lifetime::Usual,
     )?;
+    call.notify(&keys[0], "lset");
     Ok(Reply::OK)
 }
 
@@ -54,6 +55,8 @@ pub(crate) fn ltrim(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Ou
     let (start, stop) = (integer(&words[2])?, integer(&words[3])?);
     if let Some(count) = call.prepare(&keys[0], PlainType::List, |key, _| Ok(key.list()?.count()))? {
         elements::keep_only(call, &keys[0], Type::List, count, ranks(start, stop, count))?;
+        // As in Redis, a trim that removes nothing has its event too.
+        call.notify_removal(&keys[0], "ltrim", 1)?;
     }
     Ok(Reply::OK)
 }

@@ -69,7 +69,10 @@ pub(crate) fn linsert(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
     };
     let insert = found.into_iter().map(|(_, id)| ListOp::Insert(id, side, values::blob(&words[4])));
     Ok(match elements::change_list(call, &keys[0], insert, Lifetime::Usual)? {
-        Some(ListChange::Stored { count, .. }) => Reply::count(count as usize),
+        Some(ListChange::Stored { count, .. }) => {
+            call.notify(&keys[0], "linsert");
+            Reply::count(count as usize)
+        }
         _ => Reply::Integer(-1),
     })
 }
@@ -87,6 +90,7 @@ pub(crate) fn lrem(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         found.into_iter().map(|(_, id)| ListOp::Remove(id)),
         Lifetime::Usual,
     )?;
+    call.notify_removal(&keys[0], "lrem", removed)?;
     Ok(Reply::count(removed))
 }
 

@@ -74,7 +74,12 @@ pub(crate) fn combine(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> 
     let mut members: Vec<Scored> = found.into_iter().map(scored).collect();
     members.sort_by_key(|scored| scored.score);
     match target {
-        [target] => values::set_sorted(call, target, members, Lifetime::Unlimited).map(Reply::count),
+        [target] => {
+            let event = arguments::among(words, &["zdiffstore", "zinterstore", "zunionstore"]);
+            values::store(call, target, (members.len(), event), |call| {
+                values::set_sorted(call, target, members, Lifetime::Usual)
+            })
+        }
         _ => Ok(replies::members(members, options.with_scores)),
     }
 }

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::reply::Reply;
 use meridian_core::base::expiry::Lifetime;
 use meridian_core::query::plain_key::PlainType;
-use meridian_core::types::sorted::Ranking;
+use meridian_core::types::sorted::{Ranking, Scored};
 use meridian_core::value::score::{Place, Score};
 use std::ops::Range;
 
@@ -75,7 +75,12 @@ fn name_bound(word: &[u8], is_max: bool) -> Result<NameBound<'_>, Error> {
 
 impl Span<'_> {
     /// Returns the ranks of the members in the range, counted from the lowest score.
-    fn ranks(&self, ranking: &Ranking<'_>, is_reversed: bool) -> Result<Range<u64>, Error> {
+    fn ranks(
+        &self,
+        ranking: &Ranking<'_>,
+        is_reversed: bool,
+        budget: &mut Budget,
+    ) -> Result<Range<u64>, Error> {
         let all = ranking.count();
         let (start, end) = match self {
             Span::Ranks(first, last) => {
@@ -84,9 +89,11 @@ impl Span<'_> {
             }
             Span::Places(min, max) => (ranking.rank(min)?, ranking.rank(max)?),
             Span::Names(min, max) => {
-                // As in Redis, all members must have the same score.
                 let Some(first) = ranking.places(0..1)?.pop() else { return Ok(0..0) };
                 let score = ranking.member(&first)?.score;
+                if ranking.rank(&Place::after(score))? < all {
+                    return Ok(walk(&values::ranked(ranking, 0..all, budget)?, min, max, is_reversed));
+                }
                 let rank = |bound: &NameBound<'_>| match bound {
                     NameBound::Start => Ok(0),
                     NameBound::Before(name) => ranking.rank(&Place::of(score, name)),
@@ -100,10 +107,42 @@ impl Span<'_> {
     }
 }
 
+/// Returns the ranks of a range of names in a set with several scores, whose names have no order.
+/// As Redis does in a small set, it takes the first run of members that lie in the range.
+fn walk(members: &[Scored], min: &NameBound<'_>, max: &NameBound<'_>, is_reversed: bool) -> Range<u64> {
+    let is_low = |scored: &Scored| !min.precedes(&scored.member);
+    let is_high = |scored: &Scored| max.precedes(&scored.member);
+    if members.last().is_none_or(is_low) || members.first().is_none_or(is_high) {
+        return 0..0;
+    }
+    if is_reversed {
+        let end = members.len() - members.iter().rev().take_while(|it| is_high(it)).count();
+        let count = members[..end].iter().rev().take_while(|it| !is_low(it)).count();
+        (end - count) as u64..end as u64
+    } else {
+        let start = members.iter().take_while(|it| is_low(it)).count();
+        let count = members[start..].iter().take_while(|it| !is_high(it)).count();
+        start as u64..(start + count) as u64
+    }
+}
+
+impl NameBound<'_> {
+    /// True if the bound lies before a name.
+    fn precedes(&self, name: &[u8]) -> bool {
+        match self {
+            NameBound::Start => true,
+            NameBound::Before(bound) => *bound <= name,
+            NameBound::After(bound) => *bound < name,
+            NameBound::End => false,
+        }
+    }
+}
+
 /// Runs ZCOUNT and ZLEXCOUNT.
 pub(crate) fn zcount(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let span = By::of_command(&arguments::name(words)).parse(&words[2], &words[3])?;
-    let ranks = call.read_as(&keys[0], PlainType::Sorted, |key, _| span.ranks(&key.ranking()?, false))?;
+    let ranks =
+        call.read_as(&keys[0], PlainType::Sorted, |key, budget| span.ranks(&key.ranking()?, false, budget))?;
     Ok(Reply::Integer(ranks.map_or(0, |ranks| ranks.end - ranks.start).cast_signed()))
 }
 
@@ -111,9 +150,9 @@ pub(crate) fn zcount(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
 pub(crate) fn zremrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     let span = By::of_command(&arguments::name(words)).parse(&words[2], &words[3])?;
     let name = &keys[0];
-    let found = call.prepare(name, PlainType::Sorted, |key, _| {
+    let found = call.prepare(name, PlainType::Sorted, |key, budget| {
         let ranking = key.ranking()?;
-        Ok((ranking.count(), span.ranks(&ranking, false)?))
+        Ok((ranking.count(), span.ranks(&ranking, false, budget)?))
     })?;
     let Some((all, ranks)) = found.filter(|(_, ranks)| !ranks.is_empty()) else { return Ok(Reply::count(0)) };
     let removed = ranks.end - ranks.start;
@@ -129,6 +168,8 @@ pub(crate) fn zremrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -
         })?;
         writes::remove(call, name, members.iter().map(|it| &it.member))?;
     }
+    let event = arguments::among(words, &["zremrangebylex", "zremrangebyrank", "zremrangebyscore"]);
+    call.notify_removal(name, event, removed as usize)?;
     Ok(Reply::count(removed as usize))
 }
 
@@ -208,11 +249,13 @@ pub(crate) fn zrange(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
     call.may_read(source)?;
     let members = call.read_as(source, PlainType::Sorted, |key, budget| {
         let ranking = key.ranking()?;
-        values::ranked(&ranking, options.cut(span.ranks(&ranking, options.is_reversed)?), budget)
+        values::ranked(&ranking, options.cut(span.ranks(&ranking, options.is_reversed, budget)?), budget)
     })?;
     let mut members = members.unwrap_or_default();
     if let [target, _] = keys {
-        return values::set_sorted(call, target, members, Lifetime::Unlimited).map(Reply::count);
+        return values::store(call, target, (members.len(), "zrangestore"), |call| {
+            values::set_sorted(call, target, members, Lifetime::Usual)
+        });
     } else if options.is_reversed {
         members.reverse();
     }

@@ -33,8 +33,10 @@ pub(crate) fn zadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     let numbers = pairs.iter().map(|[number, _]| float(number)).collect::<Result<Vec<_>, _>>()?;
     pairs.iter().try_for_each(|[_, member]| call.terms.check_value(member.len()))?;
     call.budget.spend(pairs.len(), words.iter().map(Vec::len).sum())?;
-    // Without options, the write itself tells which members are new.
-    let asked = pairs.iter().filter(|_| incr || !options.is_empty());
+    // Without options, the write itself tells which members are new. An event needs to know if a
+    // score changes, too.
+    let needs_scores = !options.is_empty() || call.writer().wants_events();
+    let asked = pairs.iter().filter(|_| incr || needs_scores);
     let scores = call.prepare(&keys[0], PlainType::Sorted, |key, _| {
         asked
             .filter_map(|[_, member]| {
@@ -58,7 +60,7 @@ pub(crate) fn zadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         updated += usize::from(old.is_some_and(|old| old != new));
         if incr {
             last = Reply::double(number);
-        } else if !options.is_empty() {
+        } else if needs_scores {
             scores.insert(member, new);
         }
         ops.push(if incr {
@@ -68,13 +70,18 @@ pub(crate) fn zadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
         });
     }
     let added = values::change_sorted(call, &keys[0], ops, Lifetime::Usual)?;
+    if added + updated > 0 {
+        call.notify(&keys[0], if incr { "zincr" } else { "zadd" });
+    }
     Ok(if incr { last } else { Reply::count(added + if ch { updated } else { 0 }) })
 }
 
 pub(crate) fn zrem(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
     call.budget.spend(words.len() - 2, 0)?;
     call.prepare(&keys[0], PlainType::Sorted, |_, _| Ok(()))?;
-    remove(call, &keys[0], words[2..].iter()).map(Reply::count)
+    let removed = remove(call, &keys[0], words[2..].iter())?;
+    call.notify_removal(&keys[0], "zrem", removed)?;
+    Ok(Reply::count(removed))
 }
 
 /// Removes members. Returns the number of those that the set had.
@@ -147,6 +154,7 @@ fn pop(call: &mut Call<'_>, name: &Name, wanted: u64, is_highest: bool) -> Resul
     if popped.len() as u64 <= TRIMMED_MAX || !wipe_ranks(call, name, &ranks)? {
         remove(call, name, popped.iter().map(|scored| &scored.member))?;
     }
+    call.notify_removal(name, if is_highest { "zpopmax" } else { "zpopmin" }, popped.len())?;
     if is_highest {
         popped.reverse();
     }

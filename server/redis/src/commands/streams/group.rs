@@ -29,6 +29,8 @@ pub(super) struct OpenGroup<'a> {
     pub(super) now_ms: u64,
     pub(super) budget: &'a mut Budget,
     changes: Vec<StreamOp>,
+    /// The keyspace event of the changes, if they have one.
+    pub(super) event: Option<&'static str>,
 }
 
 /// Parses the name of a group or consumer.
@@ -75,13 +77,23 @@ pub(super) fn with_group<T>(
     let found = call.read_as(key, PlainType::Stream, |key, budget| {
         let records = &key.groups()?;
         let Some(cursor) = records.cursor(name)? else { return Ok(None) };
-        let mut group =
-            OpenGroup { name, cursor, stream: key.stream()?, records, now_ms, budget, changes: Vec::new() };
-        Ok(Some((run(&mut group)?, group.changes)))
+        let mut group = OpenGroup {
+            name,
+            cursor,
+            stream: key.stream()?,
+            records,
+            now_ms,
+            budget,
+            changes: Vec::new(),
+            event: None,
+        };
+        Ok(Some((run(&mut group)?, group.changes, group.event)))
     })?;
-    let Some((result, changes)) = found.flatten() else { return Ok(None) };
+    let Some((result, changes, event)) = found.flatten() else { return Ok(None) };
     call.budget.spend(changes.len(), 0)?;
-    elements::change_stream(call, key, changes, Lifetime::Usual).map(|_| Some(result))
+    elements::change_stream(call, key, changes, Lifetime::Usual)?;
+    event.into_iter().for_each(|event| call.notify(key, event));
+    Ok(Some(result))
 }
 
 /// Reads the first `count` records with some ranks that `pick` accepts.
@@ -163,6 +175,9 @@ impl OpenGroup<'_> {
     /// Takes note that a consumer has asked for entries, and with `is_served` that it has got some.
     pub(super) fn see(&mut self, name: &GroupName, is_served: bool) -> Result<(), Error> {
         let known = self.consumer(name)?;
+        if known.is_none() {
+            self.event = Some("xgroup-createconsumer");
+        }
         if is_served || known.as_ref().is_none_or(|known| self.now_ms.abs_diff(known.seen_ms) >= SEEN_MS) {
             let active_ms = if is_served { self.now_ms } else { known.map_or(0, |known| known.active_ms) };
             self.put(GroupFact::Consumer(Consumer { name: name.clone(), seen_ms: self.now_ms, active_ms }));

@@ -36,10 +36,12 @@ pub(crate) fn xgroup(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
             let id =
                 last.filter(|_| is(&words[4], "$")).map_or_else(|| forms::id_or_end(&words[4], 0), Ok)?;
             group.put(GroupFact::Cursor(id));
+            group.event = Some("xgroup-setid");
             Ok(Reply::OK)
         }
         "destroy" => {
             group.forget(GroupFact::Cursor(group.cursor));
+            group.event = Some("xgroup-destroy");
             members(group.name).into_iter().try_for_each(|list| clear(group, list, u64::MAX).map(drop))?;
             Ok(true.into())
         }
@@ -52,6 +54,7 @@ pub(crate) fn xgroup(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
             let name = group::name(&words[4])?;
             if let Some(consumer) = group.consumer(&name)? {
                 group.forget(GroupFact::Consumer(consumer));
+                group.event = Some("xgroup-delconsumer");
             }
             Ok(Reply::count(shed + clear(group, GroupList::Pending(group.name, Some(&name)), u64::MAX)?))
         }
@@ -119,6 +122,7 @@ fn create(call: &mut Call<'_>, key: &Name, words: &[Vec<u8>], last: Option<Entry
     with_group(call, key, &words[3], |group| {
         members(group.name).into_iter().try_for_each(|list| clear(group, list, u64::MAX).map(drop))
     })?;
+    call.notify(key, "xgroup-create");
     Ok(Reply::OK)
 }
 

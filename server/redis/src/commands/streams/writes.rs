@@ -101,7 +101,11 @@ impl<'a> TrimOptions<'a> {
         let (count, surplus) = found.unwrap_or_default();
         let limit = self.limit.or(self.is_loose.then_some(LIMIT_USUAL)).filter(|limit| *limit > 0);
         let removed = surplus.min(limit.unwrap_or(u64::MAX));
-        elements::keep_only(call, name, Type::Stream, count, removed..count).map(|()| removed)
+        elements::keep_only(call, name, Type::Stream, count, removed..count)?;
+        if removed > 0 {
+            call.notify(name, "xtrim");
+        }
+        Ok(removed)
     }
 }
 
@@ -141,6 +145,7 @@ pub(crate) fn xadd(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     let [Written::Stream(StreamChange::Appended(Some(id)))] = written?[..] else {
         unreachable!("an append has an id")
     };
+    call.notify(name, "xadd");
     options.trim(call, name)?;
     Ok(forms::id_reply(id))
 }
@@ -157,7 +162,11 @@ pub(crate) fn xdel(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Out
     let written = elements::change_stream(call, &keys[0], removals.into_iter().flatten(), Lifetime::Usual)?;
     let removed =
         |part: &Written| if let Written::Stream(StreamChange::Removed(it)) = part { it.removed } else { 0 };
-    Ok(Reply::count(written.iter().map(removed).sum::<u64>() as usize))
+    let removed = written.iter().map(removed).sum::<u64>() as usize;
+    if removed > 0 {
+        call.notify(&keys[0], "xdel");
+    }
+    Ok(Reply::count(removed))
 }
 
 pub(crate) fn xsetid(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -202,5 +211,6 @@ pub(crate) fn xsetid(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
         [StreamOp::SetState(state.ok_or(Error::NO_KEY)?)],
         Lifetime::Usual,
     )?;
+    call.notify(&keys[0], "xsetid");
     Ok(Reply::OK)
 }
