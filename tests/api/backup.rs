@@ -299,7 +299,10 @@ fn what_the_nodes_would_refuse_is_found_before_the_first_write() {
     summary(old.cli(&["backup", "--to", &backup]).output().unwrap());
     let large = "--value-bytes-max=8MiB";
     for (number, (options, expected)) in [
-        (&[][..], "`large` in the bucket strong.a: the value has 2097152 bytes, and the limit is 1048576"),
+        (
+            &["--value-bytes-max=1MiB"][..],
+            "`large` in the bucket strong.a: the value has 2097152 bytes, and the limit is 1048576",
+        ),
         (&[large, "--strong-bytes-max=1MiB"], "--strong-bytes-max. Nothing was written"),
         (&[large, "--disk-reserve-bytes=9000000000000000000"], "nearly full: make room"),
     ]

@@ -211,7 +211,7 @@ fn a_policy_makes_documents_and_bounded_counters_the_default() {
 
 #[cfg_attr(not(debug_assertions), test)]
 fn heavy_a_document_with_ten_thousand_members_is_written_read_and_written_back() {
-    let bench = Bench::new("json-wide");
+    let bench = Bench::with_options("json-wide", &["--value-bytes-max=1MiB"]);
     let wide = |n: u32| (0..10_000).map(|name| (name.to_string(), n)).collect::<Value>();
     bench.put(TYPED, "application/json", wide(1).to_string());
     let read = bench.get(DOCUMENT);

@@ -250,7 +250,7 @@ fn invalid_map_operations_are_refused_and_change_nothing() {
     bench.refused("POST", "/v1/kv/b/register", r#"{"path":["a"],"op":"increment"}"#, (422, "wrong_type"));
     bench.refused("GET", "/v1/kv/b/register?path=/a", "", (422, "wrong_type"));
     bench.reads("/v1/kv/b/register?path=", "register", "{\"a\":1}");
-    let large = format!(r#"{{"path":["v"],"op":"set","value":"{}"}}"#, "v".repeat(1 << 20));
+    let large = format!(r#"{{"path":["v"],"op":"set","value":"{}"}}"#, "v".repeat(8 << 20));
     bench.refused("POST", key, &large, (413, "value_too_large"));
     let one = r#"{"path":["n"],"op":"increment"}"#;
     let many = |count: usize| format!(r#"{{"ops":[{}]}}"#, vec![one; count].join(","));

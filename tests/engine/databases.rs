@@ -103,7 +103,7 @@ fn the_rules_of_redis_begin_with_the_mark_and_only_in_its_buckets() {
     assert_eq!(write(&mut lab, 1, put("5")), Written::Put(Type::Register));
     assert_eq!(write(&mut lab, 1, increment(1)), Written::Counter(6));
     lab.exchange();
-    assert_eq!(read(&mut lab, ReadRequest::default()).expires_in_ms, None);
+    assert!(read(&mut lab, ReadRequest::default()).expires_in_ms.is_some(), "the time to live still applies");
     for bucket in ["redis-16", "redis-03", "users"].map(|name| Bucket::new(name).expect("a bucket")) {
         send(&mut lab, 0, bucket.clone(), key("k"), write_of(put("5"), None, None));
         let reply = send(&mut lab, 0, bucket, key("k"), write_of(increment(1), None, None));

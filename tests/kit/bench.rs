@@ -21,8 +21,13 @@ impl Bench {
     /// # Panics
     /// If the node does not start.
     pub fn new(name: &str) -> Bench {
+        Bench::with_options(name, &[])
+    }
+
+    /// Like [`Bench::new`], for a node with options.
+    pub fn with_options(name: &str, options: &[&str]) -> Bench {
         let scratch = Scratch::new(name);
-        let node = NodeProcess::start(scratch.path(), &[]).expect("the node starts");
+        let node = NodeProcess::start(scratch.path(), options).expect("the node starts");
         let client = RefCell::new(node.client().expect("the node listens"));
         Bench { client, node, _scratch: scratch }
     }

@@ -28,7 +28,7 @@ fn check_end(output: anyhow::Result<Output>, code: i32, message: &str) -> Value 
 #[test]
 fn an_import_copies_a_live_redis_and_follows_its_changes() {
     let scratch = Scratch::new("redis-import");
-    let (server, cluster) = (RedisServer::start(&scratch), start(&scratch, &[""]));
+    let (server, cluster) = (RedisServer::start(&scratch), start(&scratch, &["--value-bytes-max=1MiB"]));
     let (mut source, mut target) = (Connection::open(server.address()), cluster.nodes[0].redis_client());
     let (from, to) = (server.address(), format!("--to redis://{}", cluster.nodes[0].redis()));
     expect(&mut source, READER);

@@ -104,14 +104,14 @@ fn unsupported_commands_and_exceeded_limits_say_so_and_change_nothing() {
     let scratch = Scratch::new("redis-refused");
     let node = &start(&scratch, &[""]).nodes[0];
     let connection = &mut node.redis_client();
-    let refused = "XGROUP CREATE k g 0; XACK k g 1-1; SORT k; GEOADD k 1 1 m; \
-        CLIENT TRACKING ON; CONFIG SET notify-keyspace-events KEA";
+    let refused = "XGROUP CREATE k g 0; XACK k g 1-1; LCS k l; GEOADD k 1 1 m; \
+        CLIENT TRACKING ON REDIRECT 1; CONFIG SET maxmemory 1";
     for command in refused.split("; ") {
         let reply = connection.say(command);
         assert!(reply.starts_with("-ERR") && reply.contains("support"), "{command}: {reply}");
     }
-    expect(connection, "MULTI; SET k 1; SORT l -> -ERR…; EXEC -> -EXECABORT…");
-    let (long, huge) = ("x".repeat(4_097), "x".repeat(3 << 20));
+    expect(connection, "MULTI; SET k 1; LCS k l -> -ERR…; EXEC -> -EXECABORT…");
+    let (long, huge) = ("x".repeat(4_097), "x".repeat(9 << 20));
     for command in ["SET LONG 1", "SET  1", "MSET k 1 LONG 1", "SADD k m LONG", "HSET k f 1 LONG 1"] {
         expect(connection, &format!("{} -> -ERR…", command.replace("LONG", &long)));
     }

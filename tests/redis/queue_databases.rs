@@ -92,7 +92,9 @@ fn a_unit_keeps_to_its_database_and_to_its_share_of_the_memory() {
         assert!(reply.contains(error), "{reply}");
     }
     expect(connection, r#"KEYS * -> ["k"]"#);
-    let policy = cluster.nodes[0].request_as_admin("PUT", "/v1/buckets/queue:16", r#"{"ttl":"1h"}"#).unwrap();
+    let policy = cluster.nodes[0]
+        .request_as_admin("PUT", "/v1/buckets/queue:16", r#"{"defaults":{"put":"json"}}"#)
+        .unwrap();
     assert_eq!(policy.field("code"), "bucket_invalid");
 }
 

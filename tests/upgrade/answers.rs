@@ -24,7 +24,8 @@ use std::thread;
 fn each_answer_that_differs_from_the_previous_release_has_a_reason() -> Result<()> {
     let scratch = Scratch::new("upgrade-answers");
     let old = Side::start(&previous(), &scratch.path().join("old"), &[])?;
-    let new = Side::start(binary(), &scratch.path().join("new"), &[])?;
+    // With the higher default, the two sides would store different data.
+    let new = Side::start(binary(), &scratch.path().join("new"), &["--value-bytes-max=1MiB"])?;
     let requests = requests::all()?;
     let found = compare([old, new], &requests)?;
     println!("{} requests, {} differences", requests.len(), found.len());

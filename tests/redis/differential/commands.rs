@@ -68,11 +68,10 @@ const SMALL: &str = "COPY near near REPLACE?, SINTERSTORE near near+, SUNIONSTOR
     SINTERCARD inputs card-option?, SRANDMEMBER key all, HRANDFIELD key all";
 /// Forms for keys of two databases, which may lie on different nodes.
 const ACROSS: &str = "MOVE key database, COPY key key DB database REPLACE?";
-/// Forms that need a known start: Redis walks only a small sorted set by name if its scores differ,
-/// one member leaves no random choice, and short numbers have exact sums. The bytes of a
-/// HyperLogLog may differ, so none is left.
+/// Forms that need a known start: ranges by name have equal scores here, one member leaves no
+/// random choice, and short numbers have exact sums. The bytes of a HyperLogLog may differ, so none
+/// is left.
 const PREPARED: &str = "DEL same; ZADD same equal+ equal+; by-name, DEL same; ZADD same equal+ equal+; by-name, \
-    DEL same; ZADD same short-scored+ short-scored+; by-name, \
     DEL same; ZADD same scored; ZRANDMEMBER same few?, SET same short KEEPTTL; INCRBYFLOAT same float; GET same, \
     DEL same; INCRBYFLOAT same float; INCRBYFLOAT same float; INCR same, \
     HSET same A short; HINCRBYFLOAT same A float; HINCRBYFLOAT same A float; HINCRBY same A 1, \
@@ -80,12 +79,13 @@ const PREPARED: &str = "DEL same; ZADD same equal+ equal+; by-name, DEL same; ZA
     PFADD {t}h member*; PFADD {t}i value+; PFCOUNT {t}h {t}i; PFMERGE {t}h {t}i; PFCOUNT {t}h; TYPE {t}h; DEL {t}h {t}i, \
     DEL same; SADD same member; SRANDMEMBER same few-plain?, DEL same; HSET same field-value; HRANDFIELD same few-plain WITHVALUES?";
 /// No two members have the same weight, because Redis leaves their order open. So it does for a set
-/// that is not sorted.
+/// that is not sorted, and for a range by name in a large sorted set whose scores differ.
 const SORTING: &str = "DEL {t}s; RPUSH {t}s sortable+ sortable+; sort, DEL {t}s; SADD {t}s sortable+ sortable+; sort, \
     DEL {t}s; ZADD {t}s plain sortable plain sortable plain sortable; sort, \
     DEL {t}s; LPUSH {t}s sortable+ sortable+; SORT {t}s BY NOSORT sort-option*, \
     DEL {t}s; ZADD {t}s plain sortable plain sortable; SORT {t}s BY NOSORT sort-option*, \
-    DEL {t}s; SET {t}s A; sort, DEL {t}s; sort";
+    DEL {t}s; SET {t}s A; sort, DEL {t}s; sort, \
+    DEL same; ZADD same short-scored+ short-scored+; by-name";
 /// The keys that the patterns of SORT name. The SORT of Redis fails if the last number that it has
 /// parsed was out of range, even in another command, so ZADD makes it parse one that is not.
 const WEIGHTS: &str = "MSET {t}1w 9 {t}2w 10 {t}10w -1 {t}1E1w 2.5 {t}-1.5w 7; HSET {t}1h F 5; HSET {t}2h F 4; \
@@ -278,6 +278,8 @@ pub(super) struct Generator {
     pub(super) is_narrow: bool,
     /// True for Redis 7.2 and later, which has the shortest form of a float, and WITHSCORE.
     pub(super) is_recent: bool,
+    /// False for 0.2.0, which has no SORT, and other ranges by name if the scores differ.
+    pub(super) may_sort: bool,
     pub(super) database: Database,
     /// The milliseconds of the last id of an entry.
     ms: u64,
@@ -292,6 +294,7 @@ impl Generator {
             rng: ChaCha8Rng::seed_from_u64(seed),
             is_narrow: false,
             is_recent: false,
+            may_sort: true,
             database,
             ms: 0,
             family: None,
@@ -320,7 +323,7 @@ impl Generator {
             188..200 => BITS,
             200..207 => SMALL,
             207..210 if self.database == Database::Whole => ACROSS,
-            210..214 => SORTING,
+            210..216 if self.may_sort => SORTING,
             _ => ANY_TYPE,
         };
         let family = FAMILIES.iter().position(|family| *family == forms).or((forms == BITS).then_some(0));

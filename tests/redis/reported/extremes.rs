@@ -13,7 +13,7 @@ const CASES: [&str; 5] = [
     LREM row ->> p -> 2; RPOP row >> -> ["q"]"#,
     // redis/redis#15389: the index of a bit field overflows.
     "BITFIELD led SET u32 #576460752303423488 9 -> -ERR…; BITFIELD_RO led GET i16 #>> -> -ERR…;
-    BITFIELD led SET u8 0 1 SET u16 8388600 1 -> -ERR…; EXISTS led -> 0;
+    BITFIELD led SET u8 0 1 SET u16 67108856 1 -> -ERR…; EXISTS led -> 0;
     BITFIELD led SET i64 3 >> INCRBY i64 3 1 -> [0, <];
     BITFIELD low OVERFLOW SAT SET i8 0 < GET i8 0 -> [0, -128]",
     // redis/redis#3766: PFADD crashes on another kind of string.

@@ -147,7 +147,7 @@ fn random_commands() -> Result<Vec<Request>> {
             all.push(Request::redis(line)?);
         }
         let mut generator = Generator::new(seed, database);
-        generator.is_recent = true;
+        (generator.is_recent, generator.may_sort) = (true, false);
         for count in 0..RANDOM_FORMS {
             // In a full database, too many commands would find a key of another type.
             if count.is_multiple_of(200) {
