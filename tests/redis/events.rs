@@ -1,9 +1,9 @@
 //! Keyspace events. The differential test has those of one node's commands.
 
 use crate::access::{administer, create, log_in};
-use crate::setup::{connect_all, expect, home, repeat_until, spread, start};
+use crate::setup::{connect_all, expect, home, numbered, repeat_until, spread, start};
 use meridian_harness::resp::Connection;
-use meridian_harness::{NodeProcess, Scratch};
+use meridian_harness::{Cluster, Scratch};
 use std::collections::BTreeSet;
 
 /// Subscribes to the events of all keys of all databases.
@@ -25,8 +25,15 @@ fn expect_events(subscriber: &mut Connection, events: &str) {
     events.split(", ").for_each(|event| assert_eq!(next_event(subscriber), event, "in: {events}"));
 }
 
-fn enable(node: &NodeProcess) {
-    repeat_until(&mut node.redis_client(), "CONFIG SET notify-keyspace-events KA", "OK");
+fn enable(cluster: &Cluster) {
+    repeat_until(&mut cluster.nodes[0].redis_client(), "CONFIG SET notify-keyspace-events KA", "OK");
+    for mut connection in connect_all(cluster) {
+        repeat_until(
+            &mut connection,
+            "CONFIG GET notify-keyspace-events",
+            r#"["notify-keyspace-events", "AK"]"#,
+        );
+    }
 }
 
 #[test]
@@ -36,7 +43,7 @@ fn timed_every_node_hears_once_of_the_changes_of_another_region_and_of_http() {
     let cluster =
         start(&scratch, &places.map(|it| format!("{it} --shards=16")).each_ref().map(String::as_str));
     cluster.wait_voters(3, 4).expect("a coordinator");
-    enable(&cluster.nodes[0]);
+    enable(&cluster);
     let mut subscribers: Vec<_> = connect_all(&cluster).into_iter().map(listen).collect();
     let (mut readers, mut writer) = (connect_all(&cluster), cluster.nodes[0].redis_client());
     // Each command has its events in its own region, and those in the other one.
@@ -89,7 +96,7 @@ fn with_spread_data_a_node_hears_of_the_shards_that_it_lacks() {
     let scratch = Scratch::new("redis-events-spread");
     let cluster = spread(&scratch);
     cluster.wait_healthy().unwrap();
-    enable(&cluster.nodes[0]);
+    enable(&cluster);
     let (mut subscriber, mut writer) =
         (listen(cluster.nodes[0].redis_client()), cluster.nodes[1].redis_client());
     for (command, event) in [("SET k# v", "0:k# set"), ("DEL k#", "0:k# del")] {
@@ -126,6 +133,37 @@ fn a_subscriber_gets_the_events_of_a_cut_link_later_and_is_closed_when_its_home_
     let mut subscriber = listen(cluster.nodes[other].redis_client());
     expect(&mut writer, "SET after v");
     expect_events(&mut subscriber, "0:after set");
+}
+
+#[test]
+fn timed_a_merge_has_an_event_and_a_change_without_one_closes_the_subscriber() {
+    let scratch = Scratch::new("redis-events-merges");
+    let cluster = start(&scratch, &["--shards=1 --region=eu", "--shards=1 --region=us"]);
+    cluster.wait_healthy().unwrap();
+    let [mut eu, mut us] = [0, 1].map(|at| cluster.nodes[at].redis_client());
+    let [mut near, mut far] = [0, 1].map(|at| listen(cluster.nodes[at].redis_client()));
+    expect(&mut eu, "CONFIG SET notify-keyspace-events Kx$h; SET n 10; SET kept v PX 3000");
+    expect_events(&mut near, "0:n set, 0:kept set");
+    assert!(far.is_closed(), "its node has begun the events later");
+
+    cluster.wait_converged().unwrap();
+    let mut far = listen(cluster.nodes[1].redis_client());
+    cluster.cut_off(1).unwrap();
+    expect(&mut eu, "DEL n; PERSIST kept -> 1; HSET h a 1; PEXPIRE h 8000");
+    expect(&mut us, "INCR n -> 11");
+    expect_events(&mut far, "0:n incrby, 0:kept expired");
+    expect(&mut us, "HSET h b 1; PEXPIRE h 100000");
+    cluster.heal(1).unwrap();
+    expect_events(&mut far, "0:h hset, 0:n set, 0:kept set, 0:h hset, 0:h hdel");
+    expect(&mut us, r#"MGET n kept -> ["1", "v"]; HKEYS h -> ["b"]"#);
+
+    let mut broadcast = cluster.nodes[0].redis_client();
+    expect(&mut eu, &format!("SELECT 7; MSET {}", numbered("k# v", 300)));
+    (0..300).for_each(|number| expect_events(&mut far, &format!("7:k{number} set")));
+    expect(&mut broadcast, "HELLO 3; CLIENT TRACKING ON BCAST PREFIX other");
+    expect(&mut eu, "FLUSHDB");
+    assert!(far.is_closed(), "the flush has named no key");
+    assert_eq!(broadcast.receive().unwrap().to_string(), r#">["invalidate", null]"#);
 }
 
 #[test]

@@ -140,9 +140,9 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "multi exec",
-        "A `MULTI` cannot subscribe, or contain `AUTH`, `HELLO`, `CLIENT TRACKING` or `CONFIG SET`. An \
-         `UNSUBSCRIBE` in it adds an item to the reply of `EXEC` for each channel. The node writes nothing \
-         else meanwhile, so send bulk work as a plain pipeline.",
+        "A `MULTI` cannot subscribe, or contain `AUTH`, `HELLO`, `CONFIG SET` or the commands of client \
+         tracking. An `UNSUBSCRIBE` in it adds an item to the reply of `EXEC` for each channel. The node writes \
+         nothing else meanwhile, so send bulk work as a plain pipeline.",
     ),
     (
         "watch",
@@ -182,8 +182,9 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     ),
     (
         "subscribe unsubscribe",
-        "They take a round trip to the farthest node, but at most 1 s. A pipeline of them shares the round \
-         trip. A subscriber cannot change its token. A client that reads a key right after `SUBSCRIBE`, \
+        "They take a round trip to the farthest node, but at most 1 s, or 500 ms with client tracking. \
+         A pipeline of them shares the round trip. \
+         A subscriber cannot change its token. A client that reads a key right after `SUBSCRIBE`, \
          without waiting for the reply, misses no message only if the key has the channel's name, both \
          commands reach one node, and it uses the publisher's primary. That also needs an earlier \
          subscriber of a channel with the same length and first 8 bytes, so the first message after a \

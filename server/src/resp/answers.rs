@@ -63,6 +63,7 @@ impl Connection<'_> {
             "wait" => vec![self.wait(command).await?.unwrap_or_else(Reply::from)],
             _ => vec![self.session.answer(command).unwrap_or_else(Reply::from)],
         };
+        self.subscriptions.has_cache = self.tracking.is_some();
         self.reply(replies);
         if name == "quit" { Err(End::Early) } else { Ok(()) }
     }
@@ -73,12 +74,16 @@ impl Connection<'_> {
 
     /// Subscribes. The connection ends if the client would miss keyspace events.
     async fn subscribe(&mut self, command: &Command) -> Result<Vec<Reply>, End> {
+        let wants_events = wants_events(command);
+        if wants_events {
+            self.news().refresh_classes().await;
+        }
         let Session { service, terms, .. } = &self.session;
         let replies = match self.session.admit() {
             Ok(caller) => self.subscriptions.subscribe(service, caller, terms, command),
             Err(error) => return Ok(vec![error.into()]),
         };
-        if wants_events(command) && !self.news().admit_subscriber().await {
+        if wants_events && !self.news().admit_subscriber().await {
             self.tally.fail(&self.session);
             return Err(End::Early);
         }

@@ -44,6 +44,8 @@ pub(super) struct KeyNewsHub {
     own_classes: EventClasses,
     /// Those together with the classes of the cluster.
     classes: watch::Sender<EventClasses>,
+    /// The classes that this node's clients are adding. Their CONFIG SET waits until it has events.
+    expected: watch::Sender<EventClasses>,
     pub(super) tracked: TrackedKeys,
     /// True while the node follows the homes.
     is_following: watch::Sender<bool>,
@@ -63,6 +65,7 @@ impl KeyNewsHub {
         KeyNewsHub {
             own_classes,
             classes: watch::Sender::new(own_classes),
+            expected: watch::Sender::default(),
             tracked: TrackedKeys::new(tracked_bytes_max),
             is_following: watch::Sender::new(false),
             waiting: Arc::default(),
@@ -80,7 +83,13 @@ impl NewsDesk<'_> {
     /// Reads the classes of the cluster again. While that fails, the last ones stay.
     pub(super) async fn refresh_classes(&self) {
         match StoredClasses(self.service).read().await {
-            Ok(stored) => drop(self.hub.classes.send_replace(stored | self.hub.own_classes)),
+            Ok(stored) => {
+                let known = self.hub.classes.send_replace(stored | self.hub.own_classes);
+                // A CONFIG SET at another node may have been answered some time ago.
+                if !stored.without(known | *self.hub.expected.borrow()).is_empty() {
+                    self.close_subscribers(0);
+                }
+            }
             Err(error) => tracing::debug!(error = error.problem.detail, "cannot read notify-keyspace-events"),
         }
     }
@@ -119,7 +128,10 @@ impl NewsDesk<'_> {
             }
             let subject = format!("notify-keyspace-events {}", (stored | added).without(removed));
             let act = Act::begin(caller, "config", &subject);
+            self.hub.expected.send_modify(|expected| *expected = *expected | added);
             let changed = StoredClasses(self.service).change(added, removed).await;
+            self.refresh_classes().await;
+            self.hub.expected.send_modify(|expected| *expected = expected.without(added));
             act.end(changed.as_ref().err().map(|error| &error.problem.detail));
             changed.map_err(failed)?;
         }
@@ -134,7 +146,6 @@ impl NewsDesk<'_> {
     /// Waits until a new subscriber would hear of every change. Returns false if that takes too
     /// long.
     pub(super) async fn admit_subscriber(&self) -> bool {
-        self.refresh_classes().await;
         !self.has_subscribers() || self.wait_until_following(SUBSCRIBER_WAIT_MAX).await
     }
 

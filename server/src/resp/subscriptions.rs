@@ -15,6 +15,11 @@ use std::collections::BTreeSet;
 use std::future::pending;
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Maximum time for which a confirmation holds up the invalidations behind it.
+const CACHE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The subscriptions of a connection. Dropping them ends them.
 #[derive(Default)]
@@ -24,8 +29,10 @@ pub(super) struct Subscriptions {
     counts: [usize; 3],
     /// Set by the first subscription.
     receiver: Option<(Arc<Channels>, Arc<SubscriberInbox>)>,
-    /// True if the peers may not know the last change.
-    has_changed: bool,
+    /// The time of the first change that the peers may not know.
+    unsettled_since: Option<Instant>,
+    /// True if the client tracks keys.
+    pub(super) has_cache: bool,
 }
 
 /// The kinds of subscriptions.
@@ -87,7 +94,7 @@ impl Subscriptions {
             self.counts[kind as usize] += usize::from(self.topics.insert(topic));
             replies.push(self.confirmation(command, Reply::bulk(name.clone())));
         }
-        self.has_changed = true;
+        self.unsettled_since.get_or_insert_with(Instant::now);
         // The home may have changed since its last check.
         channels.set_home(service.home());
         replies
@@ -110,7 +117,7 @@ impl Subscriptions {
             {
                 channels.unsubscribe(&topic, inbox);
                 self.counts[kind as usize] -= 1;
-                self.has_changed = true;
+                self.unsettled_since.get_or_insert_with(Instant::now);
             }
             confirmations.push(self.confirmation(command, Reply::Bulk(name)));
         }
@@ -136,7 +143,9 @@ impl Subscriptions {
     /// Ends all subscriptions, and drops the messages that wait.
     pub(super) fn reset(&mut self) {
         let Some((channels, inbox)) = &mut self.receiver else { return };
-        self.has_changed |= !self.topics.is_empty();
+        if !self.topics.is_empty() {
+            self.unsettled_since.get_or_insert_with(Instant::now);
+        }
         mem::take(&mut self.topics).iter().for_each(|topic| channels.unsubscribe(topic, inbox));
         *inbox = Arc::default();
         self.counts = [0; 3];
@@ -145,17 +154,20 @@ impl Subscriptions {
     /// Waits a limited time until the peers know the changes so far. The client must get no
     /// confirmation before, and no later command may run. The changes of a pipeline share one wait.
     pub(super) async fn settle(&mut self) {
-        if self.has_changed
-            && let Some((channels, _)) = &self.receiver
-        {
-            Box::pin(channels.confirmed()).await;
+        if let (Some(since), Some((channels, _))) = (self.unsettled_since, &self.receiver) {
+            let confirmed = Box::pin(channels.confirmed());
+            if self.has_cache {
+                let _peer_is_slow = timeout_at(since + CACHE_WAIT_MAX, confirmed).await;
+            } else {
+                confirmed.await;
+            }
         }
-        self.has_changed = false;
+        self.unsettled_since = None;
     }
 
     /// True if the peers may not know the last change.
     pub(super) fn is_unsettled(&self) -> bool {
-        self.has_changed
+        self.unsettled_since.is_some()
     }
 
     /// Returns the number of all subscriptions.

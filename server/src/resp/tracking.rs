@@ -164,16 +164,10 @@ impl<'a> Tracking<'a> {
         database: u8,
     ) -> Self {
         let (inbox, unanswered) = (Arc::default(), UnansweredKeys::default());
-        let mut tracking = Tracking {
-            table,
-            options,
-            terms,
-            number: 0,
-            inbox,
-            databases: 1 << database,
-            is_excepted: false,
-            unanswered,
-        };
+        // A broadcast names the keys of all databases.
+        let databases = if options.mode == TrackingMode::Broadcast { u32::MAX } else { 1 << database };
+        let mut tracking =
+            Tracking { table, options, terms, number: 0, inbox, databases, is_excepted: false, unanswered };
         tracking.begin_anew();
         tracking
     }

@@ -5,7 +5,7 @@
 
 use super::feed::FeedSource;
 use super::plain_key::{PlainKey, PlainType};
-use crate::base::expiry::ClusterTime;
+use crate::base::expiry::{ClusterTime, Generation};
 use crate::base::id::{Dot, ShardId};
 use crate::base::name::{Bucket, Key};
 use crate::base::path::{Path, PathKind};
@@ -62,19 +62,25 @@ impl KeyNews {
     }
 }
 
-/// The times at which a key loses content.
+/// The times at which a key loses content, and the part of its head that has not expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyEnds {
     /// The end of its oldest generation.
     pub(crate) hides_from: Option<ClusterTime>,
     /// The end of the whole key.
     pub(crate) expiry: Option<ClusterTime>,
+    /// The oldest generation that shows.
+    pub(crate) floor: Generation,
+    /// Number of siblings with a type from that generation on.
+    pub(crate) shown: usize,
 }
 
 impl KeyEnds {
     pub(crate) fn read(source: FeedSource<'_>, bucket: &Bucket, key: &Key) -> Result<Self, StorageError> {
         let head = rows::get_head(source.rows, source.rows.origins, KeyRef::key(source.shard, bucket, key))?;
-        Ok(KeyEnds { hides_from: head.hides_from(), expiry: head.expiry() })
+        let floor = head.floor(source.now);
+        let shown = head.payloads().filter(|it| it.head.is_some() && it.generation >= floor).count();
+        Ok(KeyEnds { hides_from: head.hides_from(), expiry: head.expiry(), floor, shown })
     }
 }
 
@@ -104,11 +110,25 @@ impl KeyOutline {
         Ok(Some(KeyOutline { plain_type, expiry: key.expiry(), stock }))
     }
 
-    /// Returns the events of a change that has left the key like this.
-    pub(crate) fn events(self, before: Option<KeyOutline>, change: &Change) -> [Option<&'static str>; 2] {
+    /// Returns the event for the loss of a part of the key.
+    pub(crate) fn removal_event(self) -> &'static str {
+        event_name(self.plain_type, None, None)
+    }
+
+    /// Returns the events of a change that has left the key like this. `has_lost_head` is true if
+    /// it has killed a sibling that showed, as a deletion does, and a purge does not.
+    pub(crate) fn events(
+        self,
+        before: Option<KeyOutline>,
+        change: &Change,
+        has_lost_head: bool,
+    ) -> [Option<&'static str>; 2] {
         let content = match self.plain_type {
             PlainType::Bounded if before.is_some_and(|before| before.stock == self.stock) => None,
-            plain_type => content_event(plain_type, change),
+            plain_type => content_event(plain_type, change)
+                // A later time to live brings back a key that has expired here.
+                .or_else(|| before.is_none().then(|| event_name(plain_type, None, Some(End::Back))))
+                .or_else(|| has_lost_head.then(|| self.removal_event())),
         };
         let time = match self.expiry {
             expiry if expiry == before.and_then(|before| before.expiry) => None,
@@ -129,13 +149,16 @@ fn content_event(plain_type: PlainType, change: &Change) -> Option<&'static str>
         _ => None,
     });
     let added = content().find(|(_, effect)| effect.adds()).map(|(path, _)| path);
-    let is_at_front = |path: &Path| {
-        path.fields()
-            .first()
-            .and_then(|id| ItemId::from_bytes(id.as_bytes()))
-            .is_some_and(|id| id.end() == End::Front)
+    let end = |path: &Path| {
+        let id = path.fields().first().and_then(|id| ItemId::from_bytes(id.as_bytes()));
+        id.map_or(End::Back, |id| id.end())
     };
-    Some(match (plain_type, increment, added) {
+    Some(event_name(plain_type, increment, added.map(end)))
+}
+
+/// Returns the event for an increment, else for an addition at an end, and else for a removal.
+fn event_name(plain_type: PlainType, increment: Option<SlotUnit>, added: Option<End>) -> &'static str {
+    match (plain_type, increment, added) {
         (PlainType::String, Some(SlotUnit::Fine), _) => "incrbyfloat",
         (PlainType::String, Some(_), _) | (PlainType::Bounded, ..) => "incrby",
         (PlainType::String | PlainType::Other(_), ..) => "set",
@@ -148,7 +171,7 @@ fn content_event(plain_type: PlainType, change: &Change) -> Option<&'static str>
         (PlainType::Sorted, Some(_), _) => "zincr",
         (PlainType::Sorted, _, Some(_)) => "zadd",
         (PlainType::Sorted, _, None) => "zrem",
-        (PlainType::List, _, Some(path)) if is_at_front(path) => "lpush",
+        (PlainType::List, _, Some(End::Front)) => "lpush",
         (PlainType::List, _, Some(_)) => "rpush",
         (PlainType::List, _, None) => "lrem",
         (PlainType::Stream, _, Some(_)) => "xadd",
@@ -156,7 +179,7 @@ fn content_event(plain_type: PlainType, change: &Change) -> Option<&'static str>
         (PlainType::Distinct, ..) => "pfadd",
         (PlainType::Json, _, Some(_)) => "json.set",
         (PlainType::Json, _, None) => "json.del",
-    })
+    }
 }
 
 /// False for an effect on the type or the time of a key, on spent slots, or on the state and the
@@ -164,6 +187,7 @@ fn content_event(plain_type: PlainType, change: &Change) -> Option<&'static str>
 fn is_content(path: &Path, effect: &Effect) -> bool {
     match effect {
         Effect::TakeTime { .. } | Effect::Drop { .. } | Effect::Purge { .. } => false,
+        Effect::Wipe { below, .. } => *below == Generation::END,
         Effect::Head { put, .. } if path.is_root() => put.as_ref().is_some_and(|put| put.bytes().is_some()),
         _ if path.kind() == PathKind::Stream => path.fields().iter().any(|id| !id.as_bytes().is_empty()),
         _ => path.kind() != PathKind::Group,

@@ -1,5 +1,6 @@
 //! A client's cache at each node, which keeps a key until the node's news name it. It must never
-//! have a value that a write has changed, nor for more than a second one that has expired.
+//! have a value that a write has changed, nor for more than a second one that has expired. Every
+//! other key is kept until a keyspace event names it, as a subscriber would.
 
 use super::super::Simulation;
 use super::super::machine::Machine;
@@ -104,6 +105,7 @@ impl Simulation {
         outputs: &[Output],
         reads: Option<Vec<CacheRead>>,
     ) -> Result<(), String> {
+        let follows_events = |key: &Key| (key.as_bytes().len() as u64 + self.seed / 2).is_multiple_of(2);
         let ClientCaches { keys, nodes } = &mut self.redis.caches;
         let Some((_, cache)) = nodes.get_mut(&at) else { return Ok(()) };
         for output in outputs {
@@ -112,14 +114,16 @@ impl Simulation {
                 match fact {
                     KeyFact::Changed { database, key, .. } => {
                         let name = (*database, key.clone());
-                        cache.remove(&name);
+                        if !follows_events(key) {
+                            cache.remove(&name);
+                        }
                         if !keys.contains(&name) {
                             keys.push_front(name);
                             keys.truncate(KEYS);
                         }
                     }
                     KeyFact::Flushed(_) | KeyFact::Missed => cache.retain(|_, cached| cached.shard != *shard),
-                    KeyFact::Event { .. } => {}
+                    KeyFact::Event { database, key, .. } => drop(cache.remove(&(*database, key.clone()))),
                 }
             }
         }
@@ -130,10 +134,12 @@ impl Simulation {
                 cache.insert(name, present);
                 continue;
             };
+            // A late write to a key that has expired changes no read.
+            let is_hidden = present.value.types.is_empty() && !as_cached.types.is_empty();
             let is_late =
                 ListedKey { expires_in_ms: cached.value.expires_in_ms, ..present.value } != cached.value;
             cached.late_ticks = if is_late { cached.late_ticks + 1 } else { 0 };
-            if as_cached != cached.value {
+            if as_cached != cached.value && is_late && !is_hidden {
                 return Err(format!(
                     "n{} has changed {:?} to {as_cached:?} without news",
                     at + 1,

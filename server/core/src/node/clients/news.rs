@@ -40,6 +40,8 @@ pub struct NewsLog {
     ticked: ClusterTime,
     /// The last row of each shard's index of expiry times that was looked at.
     positions: BTreeMap<ShardId, ExpiryRow>,
+    /// The time of each shard's last repair. Keys that have expired before it are not announced.
+    repaired: BTreeMap<ShardId, ClusterTime>,
     /// The shards that may have further rows which are due.
     due: VecDeque<ShardId>,
     planted: Planted,
@@ -95,6 +97,9 @@ impl NewsLog {
     pub(crate) fn miss(&mut self, shard: ShardId) {
         if self.is_wanted() && !self.planted.has(Bug::RepairUntold) {
             self.missed.insert(shard);
+            // The keys that a repair brings may have their rows before the position.
+            self.positions.remove(&shard);
+            self.repaired.insert(shard, self.ticked);
         }
     }
 
@@ -136,7 +141,9 @@ impl NewsLog {
         before: Result<Vec<Option<KeyBefore>>, StorageError>,
     ) -> Result<(), StorageError> {
         if let Some(database) = applied.delta.flush.as_ref().and_then(Bucket::database) {
-            self.add(replica.shard(), KeyFact::Flushed(database));
+            // As in Redis, FLUSHDB has no events. One from elsewhere must not go unnoticed.
+            let fact = if applied.is_of_command { KeyFact::Flushed(database) } else { KeyFact::Missed };
+            self.add(replica.shard(), fact);
         }
         let added = before.and_then(|before| {
             let changes = applied.delta.changes.iter().zip(before);
@@ -180,7 +187,7 @@ impl NewsLog {
         self.changed(shard, database, key, Some(delta.dot));
         let names = match outline {
             _ if is_of_command || is_unannounced => [None, None],
-            Some(outline) => outline.events(before.outline, change),
+            Some(outline) => outline.events(before.outline, change, times.shown < before.times.shown),
             // The delta has taken longer to arrive than the time to live that it gives.
             None if times.expiry.is_some_and(|expiry| expiry <= now) => [Some("expired"), None],
             None => [Some("del"), None],
@@ -197,7 +204,8 @@ impl NewsLog {
         key: &Key,
         times: KeyEnds,
     ) -> Result<bool, StorageError> {
-        let Some(expiry) = times.expiry.filter(|expiry| Some(*expiry) > self.since && *expiry <= source.now)
+        let since = self.since_in(source.shard);
+        let Some(expiry) = times.expiry.filter(|expiry| Some(*expiry) > since && *expiry <= source.now)
         else {
             return Ok(false);
         };
@@ -207,6 +215,11 @@ impl NewsLog {
         }
         // A key that was deleted may still have a time.
         Ok(KeyOutline::read(FeedSource { now: expiry.before(1), ..source }, bucket, key)?.is_some())
+    }
+
+    /// Returns the time after which a shard's keys are announced when they expire.
+    fn since_in(&self, shard: ShardId) -> Option<ClusterTime> {
+        self.since.max(self.repaired.get(&shard).copied())
     }
 
     /// Lists the shards in which keys may have expired.
@@ -219,6 +232,7 @@ impl NewsLog {
             self.missed.extend(shards.ids());
         }
         self.since = self.since.min(Some(now));
+        self.repaired.values_mut().for_each(|time| *time = now.min(*time));
         self.positions.values_mut().for_each(|last| last.due = last.due.min(now));
         let listed = BTreeSet::from_iter(self.due.iter().copied());
         let due =
@@ -292,18 +306,24 @@ impl NewsLog {
         ExpiryRow { due, bucket, key }: &ExpiryRow,
     ) -> Result<bool, StorageError> {
         let (shard, Some(database)) = (replica.shard(), bucket.database()) else { return Ok(false) };
-        let (times, has_expired) = with_source(replica, draft, now, |source| {
+        let (times, event) = with_source(replica, draft, now, |source| {
             let times = KeyEnds::read(source, bucket, key)?;
-            let has_expired =
-                times.expiry == Some(*due) && self.is_unannounced(source, bucket, key, times)?;
-            Ok::<_, StorageError>((times, has_expired))
+            // Only a part has expired if regions have begun the key at different times. A life that
+            // has begun since then had its events.
+            let is_partial = times.hides_from == Some(*due) && times.floor.0 < due.0;
+            let event = if times.expiry == Some(*due) {
+                self.is_unannounced(source, bucket, key, times)?.then_some("expired")
+            } else if is_partial && Some(*due) > self.since_in(shard) {
+                Some(KeyOutline::read(source, bucket, key)?.map_or("expired", KeyOutline::removal_event))
+            } else {
+                None
+            };
+            Ok::<_, StorageError>((times, event))
         })?;
-        if has_expired || times.hides_from == Some(*due) && times.expiry != Some(*due) {
+        if event.is_some() || times.hides_from == Some(*due) && times.expiry != Some(*due) {
             self.changed(shard, database, key, None);
         }
-        if has_expired {
-            self.event(shard, database, key, "expired");
-        }
+        event.into_iter().for_each(|name| self.event(shard, database, key, name));
         let Some(next) = [times.hides_from, times.expiry].into_iter().flatten().find(|time| time > due)
         else {
             return Ok(false);
