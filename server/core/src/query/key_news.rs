@@ -11,6 +11,7 @@ use crate::base::name::{Bucket, Key};
 use crate::base::path::{Path, PathKind};
 use crate::causal::cell::SlotUnit;
 use crate::causal::delta::{Change, Effect};
+use crate::causal::lives::latest;
 use crate::store::rows::{self, KeyRef};
 use crate::store::storage::StorageError;
 use crate::value::item_id::{End, ItemId};
@@ -67,11 +68,11 @@ impl KeyNews {
 pub(crate) struct KeyEnds {
     /// The end of its oldest generation.
     pub(crate) hides_from: Option<ClusterTime>,
+    /// The end of the oldest generation that shows.
+    pub(crate) next: Option<ClusterTime>,
     /// The end of the whole key.
     pub(crate) expiry: Option<ClusterTime>,
-    /// The oldest generation that shows.
-    pub(crate) floor: Generation,
-    /// Number of siblings with a type from that generation on.
+    /// Number of siblings with a type in the generations that show.
     pub(crate) shown: usize,
 }
 
@@ -80,7 +81,9 @@ impl KeyEnds {
         let head = rows::get_head(source.rows, source.rows.origins, KeyRef::key(source.shard, bucket, key))?;
         let floor = head.floor(source.now);
         let shown = head.payloads().filter(|it| it.head.is_some() && it.generation >= floor).count();
-        Ok(KeyEnds { hides_from: head.hides_from(), expiry: head.expiry(), floor, shown })
+        let oldest = head.live_generations(source.now).min();
+        let next = latest(head.payloads().filter(|it| Some(it.generation) == oldest));
+        Ok(KeyEnds { hides_from: head.hides_from(), next, expiry: head.expiry(), shown })
     }
 }
 
@@ -189,7 +192,9 @@ fn is_content(path: &Path, effect: &Effect) -> bool {
         Effect::TakeTime { .. } | Effect::Drop { .. } | Effect::Purge { .. } => false,
         Effect::Wipe { below, .. } => *below == Generation::END,
         Effect::Head { put, .. } if path.is_root() => put.as_ref().is_some_and(|put| put.bytes().is_some()),
-        _ if path.kind() == PathKind::Stream => path.fields().iter().any(|id| !id.as_bytes().is_empty()),
+        _ if path.kind() == PathKind::Stream => {
+            path.fields().first().is_none_or(|id| !id.as_bytes().is_empty())
+        }
         _ => path.kind() != PathKind::Group,
     }
 }

@@ -10,8 +10,10 @@ use meridian_core::base::id::ShardId;
 use meridian_core::base::name::{Bucket, Key};
 use meridian_core::base::planted::Bug;
 use meridian_core::node::{Input, Output};
+use meridian_core::query::feed::FeedSource;
 use meridian_core::query::key_news::{KeyFact, KeyNews};
 use meridian_core::query::listing::{self, ListedKey};
+use meridian_core::query::plain_key::PlainKey;
 use meridian_core::store::rows::KeyRef;
 use meridian_core::types::View;
 use std::collections::{BTreeMap, VecDeque};
@@ -34,7 +36,8 @@ pub(super) struct ClientCaches {
 struct CachedKey {
     shard: ShardId,
     read_at: ClusterTime,
-    value: ListedKey,
+    /// `None` if the key is absent.
+    value: Option<ListedKey>,
     late_ticks: u32,
 }
 
@@ -43,7 +46,7 @@ pub(in super::super) struct CacheRead {
     name: CachedName,
     present: CachedKey,
     /// The key as it is now, by the time at which the cache has read it.
-    as_cached: Option<ListedKey>,
+    as_cached: Option<CachedKey>,
 }
 
 impl Simulation {
@@ -79,15 +82,17 @@ impl Simulation {
                 let _refused = transaction.read(shard, &mut |source| {
                     let key = KeyRef::key(shard, &bucket, key);
                     let read = |time| {
-                        listing::entry(
-                            View::new(source.rows, source.reach.vector, time, key).plain(true),
-                            true,
-                        )
-                        .ok()
+                        let view = View::new(source.rows, source.reach.vector, time, key).plain(true);
+                        let listed = listing::entry(view, true).ok()?;
+                        // A listing shows an empty set, which does not exist for Redis.
+                        let plain = PlainKey::open(FeedSource { now: time, ..source }, key.bucket, key.key);
+                        let value =
+                            plain.ok()?.plain_type().map(|_| ListedKey { expires_in_ms: None, ..listed });
+                        Some(CachedKey { shard, read_at: time, value, late_ticks: 0 })
                     };
-                    reads.extend(read(source.now).map(|value| CacheRead {
+                    reads.extend(read(source.now).map(|present| CacheRead {
                         name: name.clone(),
-                        present: CachedKey { shard, read_at: source.now, value, late_ticks: 0 },
+                        present,
                         as_cached: cache.get(name).and_then(|cached| read(cached.read_at)),
                     }));
                     Ok(())
@@ -135,15 +140,15 @@ impl Simulation {
                 continue;
             };
             // A late write to a key that has expired changes no read.
-            let is_hidden = present.value.types.is_empty() && !as_cached.types.is_empty();
-            let is_late =
-                ListedKey { expires_in_ms: cached.value.expires_in_ms, ..present.value } != cached.value;
+            let is_hidden = present.value.is_none() && as_cached.value.is_some();
+            let is_late = present.value != cached.value;
             cached.late_ticks = if is_late { cached.late_ticks + 1 } else { 0 };
-            if as_cached != cached.value && is_late && !is_hidden {
+            if as_cached.value != cached.value && is_late && !is_hidden {
                 return Err(format!(
-                    "n{} has changed {:?} to {as_cached:?} without news",
+                    "n{} has changed {:?} to {:?} without news",
                     at + 1,
-                    cached.value
+                    cached.value,
+                    as_cached.value
                 ));
             } else if cached.late_ticks > LATE_TICKS_MAX {
                 return Err(format!("n{} has no news of what time has done to {:?}", at + 1, cached.value));

@@ -148,6 +148,10 @@ impl Simulation {
         let made = node.transaction(clock.now(self.now_us), disk, |transaction| {
             let before = transaction.last_dot(shard);
             transaction.write(KeyRef::key(shard, &bucket, &key), request).ok()?;
+            // A command names its own event.
+            if let Some((news, database)) = transaction.news().zip(bucket.database()) {
+                news.event(shard, database, &key, "json.set");
+            }
             transaction.last_dot(shard).filter(|dot| Some(*dot) != before)
         });
         made.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))

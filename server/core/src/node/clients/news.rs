@@ -42,6 +42,8 @@ pub struct NewsLog {
     positions: BTreeMap<ShardId, ExpiryRow>,
     /// The time of each shard's last repair. Keys that have expired before it are not announced.
     repaired: BTreeMap<ShardId, ClusterTime>,
+    /// The keys that a write has found expired and announced, with that time.
+    announced: BTreeSet<(ClusterTime, u8, Key)>,
     /// The shards that may have further rows which are due.
     due: VecDeque<ShardId>,
     planted: Planted,
@@ -169,14 +171,17 @@ impl NewsLog {
             let outline = if is_of_command { None } else { KeyOutline::read(source, bucket, key)? };
             Ok::<_, StorageError>((times, outline, self.is_unannounced(source, bucket, key, times)?))
         })?;
-        // The position may be past the row that the key has.
-        if before.times.hides_from.is_some_and(|from| from <= now)
-            && let Some(expiry) = times.expiry.filter(|expiry| Some(*expiry) != before.times.expiry)
+        // The position may be past the row that the key has. One that has expired needs a row too,
+        // because the clock may go back a little.
+        let end = |times: KeyEnds| times.next.or(times.expiry);
+        if [before.times, times].iter().any(|times| times.hides_from.is_some_and(|from| from <= now))
+            && let Some(next) = end(times).filter(|next| Some(*next) != end(before.times))
         {
-            rows::add_expiry(draft.batch, KeyRef::key(shard, bucket, key), expiry);
+            rows::add_expiry(draft.batch, KeyRef::key(shard, bucket, key), next);
             draft.batch.keep();
         }
         if before.is_unannounced && !is_unannounced {
+            self.announced.extend(before.times.expiry.map(|expiry| (expiry, database, key.clone())));
             self.changed(shard, database, key, None);
             self.event(shard, database, key, "expired");
         }
@@ -227,9 +232,12 @@ impl NewsLog {
         if !self.is_wanted() {
             return;
         }
+        if self.due.is_empty() {
+            self.announced.retain(|(expiry, ..)| *expiry > self.ticked);
+        }
         // When the clock goes back, expired keys show again, and expire before the positions.
         if mem::replace(&mut self.ticked, now).before(CLOCK_STEP_MS_MAX) > now {
-            self.missed.extend(shards.ids());
+            shards.ids().for_each(|shard| self.miss(shard));
         }
         self.since = self.since.min(Some(now));
         self.repaired.values_mut().for_each(|time| *time = now.min(*time));
@@ -306,28 +314,28 @@ impl NewsLog {
         ExpiryRow { due, bucket, key }: &ExpiryRow,
     ) -> Result<bool, StorageError> {
         let (shard, Some(database)) = (replica.shard(), bucket.database()) else { return Ok(false) };
-        let (times, event) = with_source(replica, draft, now, |source| {
-            let times = KeyEnds::read(source, bucket, key)?;
-            // Only a part has expired if regions have begun the key at different times. A life that
-            // has begun since then had its events.
-            let is_partial = times.hides_from == Some(*due) && times.floor.0 < due.0;
+        let (next, event) = with_source(replica, draft, now, |source| {
+            let ends_at = |now| KeyEnds::read(FeedSource { now, ..source }, bucket, key);
+            let times = ends_at(*due)?;
             let event = if times.expiry == Some(*due) {
                 self.is_unannounced(source, bucket, key, times)?.then_some("expired")
-            } else if is_partial && Some(*due) > self.since_in(shard) {
+            } else if times.hides_from.is_some_and(|from| from <= *due)
+                && ends_at(due.before(1))?.next == Some(*due)
+                && Some(*due) > self.since_in(shard)
+                && !self.announced.contains(&(*due, database, key.clone()))
+            {
+                // Only a part expires if regions have begun the key at different times.
                 Some(KeyOutline::read(source, bucket, key)?.map_or("expired", KeyOutline::removal_event))
             } else {
                 None
             };
-            Ok::<_, StorageError>((times, event))
+            Ok::<_, StorageError>((times.next, event))
         })?;
-        if event.is_some() || times.hides_from == Some(*due) && times.expiry != Some(*due) {
+        if let Some(name) = event {
             self.changed(shard, database, key, None);
+            self.event(shard, database, key, name);
         }
-        event.into_iter().for_each(|name| self.event(shard, database, key, name));
-        let Some(next) = [times.hides_from, times.expiry].into_iter().flatten().find(|time| time > due)
-        else {
-            return Ok(false);
-        };
+        let Some(next) = next else { return Ok(false) };
         rows::add_expiry(draft.batch, KeyRef::key(shard, bucket, key), next);
         draft.batch.keep();
         Ok(next <= now)
