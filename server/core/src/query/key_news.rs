@@ -68,7 +68,8 @@ impl KeyNews {
 pub(crate) struct KeyEnds {
     /// The end of its oldest generation.
     pub(crate) hides_from: Option<ClusterTime>,
-    /// The end of the oldest generation that shows.
+    /// The oldest generation that shows, and its end.
+    pub(crate) oldest: Option<Generation>,
     pub(crate) next: Option<ClusterTime>,
     /// The end of the whole key.
     pub(crate) expiry: Option<ClusterTime>,
@@ -83,7 +84,7 @@ impl KeyEnds {
         let shown = head.payloads().filter(|it| it.head.is_some() && it.generation >= floor).count();
         let oldest = head.live_generations(source.now).min();
         let next = latest(head.payloads().filter(|it| Some(it.generation) == oldest));
-        Ok(KeyEnds { hides_from: head.hides_from(), next, expiry: head.expiry(), shown })
+        Ok(KeyEnds { hides_from: head.hides_from(), oldest, next, expiry: head.expiry(), shown })
     }
 }
 
@@ -118,20 +119,23 @@ impl KeyOutline {
         event_name(self.plain_type, None, None)
     }
 
-    /// Returns the events of a change that has left the key like this. `has_lost_head` is true if
-    /// it has killed a sibling that showed, as a deletion does, and a purge does not.
+    /// Returns the events of a change that has left the key like this. `ends` are those before and
+    /// after it.
     pub(crate) fn events(
         self,
         before: Option<KeyOutline>,
         change: &Change,
-        has_lost_head: bool,
+        ends: [KeyEnds; 2],
     ) -> [Option<&'static str>; 2] {
+        // A time to live from elsewhere can bring back what has expired here, or end a part of the
+        // key. A deletion kills a sibling that shows, and a purge does not.
+        let has_gained = before.is_none() || ends[1].oldest < ends[0].oldest;
+        let has_lost = ends[1].oldest > ends[0].oldest || ends[1].shown < ends[0].shown;
         let content = match self.plain_type {
             PlainType::Bounded if before.is_some_and(|before| before.stock == self.stock) => None,
             plain_type => content_event(plain_type, change)
-                // A later time to live brings back a key that has expired here.
-                .or_else(|| before.is_none().then(|| event_name(plain_type, None, Some(End::Back))))
-                .or_else(|| has_lost_head.then(|| self.removal_event())),
+                .or_else(|| has_gained.then(|| event_name(plain_type, None, Some(End::Back))))
+                .or_else(|| has_lost.then(|| self.removal_event())),
         };
         let time = match self.expiry {
             expiry if expiry == before.and_then(|before| before.expiry) => None,

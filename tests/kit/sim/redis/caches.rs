@@ -1,6 +1,7 @@
 //! A client's cache at each node, which keeps a key until the node's news name it. It must never
 //! have a value that a write has changed, nor for more than a second one that has expired. Every
-//! other key is kept until a keyspace event names it, as a subscriber would.
+//! other key is kept until a keyspace event names it, as a subscriber would. That may take a second
+//! after a write too, because a late write can let a key expire.
 
 use super::super::Simulation;
 use super::super::machine::Machine;
@@ -143,7 +144,7 @@ impl Simulation {
             let is_hidden = present.value.is_none() && as_cached.value.is_some();
             let is_late = present.value != cached.value;
             cached.late_ticks = if is_late { cached.late_ticks + 1 } else { 0 };
-            if as_cached.value != cached.value && is_late && !is_hidden {
+            if as_cached.value != cached.value && is_late && !is_hidden && !follows_events(&name.1) {
                 return Err(format!(
                     "n{} has changed {:?} to {:?} without news",
                     at + 1,
@@ -151,7 +152,11 @@ impl Simulation {
                     as_cached.value
                 ));
             } else if cached.late_ticks > LATE_TICKS_MAX {
-                return Err(format!("n{} has no news of what time has done to {:?}", at + 1, cached.value));
+                return Err(format!(
+                    "n{} has had no news for a second of the change of {:?}",
+                    at + 1,
+                    cached.value
+                ));
             }
             self.figures.redis_cached += 1;
             cache.insert(name, cached);

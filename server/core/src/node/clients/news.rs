@@ -38,6 +38,8 @@ pub struct NewsLog {
     missed: BTreeSet<ShardId>,
     /// The time of the last tick.
     ticked: ClusterTime,
+    /// The latest time at which a delta was applied since then.
+    applied: ClusterTime,
     /// The last row of each shard's index of expiry times that was looked at.
     positions: BTreeMap<ShardId, ExpiryRow>,
     /// The time of each shard's last repair. Keys that have expired before it are not announced.
@@ -142,6 +144,7 @@ impl NewsLog {
         applied: AppliedDelta<'_>,
         before: Result<Vec<Option<KeyBefore>>, StorageError>,
     ) -> Result<(), StorageError> {
+        self.applied = self.applied.max(applied.now);
         if let Some(database) = applied.delta.flush.as_ref().and_then(Bucket::database) {
             // As in Redis, FLUSHDB has no events. One from elsewhere must not go unnoticed.
             let fact = if applied.is_of_command { KeyFact::Flushed(database) } else { KeyFact::Missed };
@@ -192,7 +195,7 @@ impl NewsLog {
         self.changed(shard, database, key, Some(delta.dot));
         let names = match outline {
             _ if is_of_command || is_unannounced => [None, None],
-            Some(outline) => outline.events(before.outline, change, times.shown < before.times.shown),
+            Some(outline) => outline.events(before.outline, change, [before.times, times]),
             // The delta has taken longer to arrive than the time to live that it gives.
             None if times.expiry.is_some_and(|expiry| expiry <= now) => [Some("expired"), None],
             None => [Some("del"), None],
@@ -236,7 +239,8 @@ impl NewsLog {
             self.announced.retain(|(expiry, ..)| *expiry > self.ticked);
         }
         // When the clock goes back, expired keys show again, and expire before the positions.
-        if mem::replace(&mut self.ticked, now).before(CLOCK_STEP_MS_MAX) > now {
+        let latest = mem::replace(&mut self.ticked, now).max(mem::take(&mut self.applied));
+        if latest.before(CLOCK_STEP_MS_MAX) > now {
             shards.ids().for_each(|shard| self.miss(shard));
         }
         self.since = self.since.min(Some(now));
