@@ -20,7 +20,8 @@ fn large_sets_and_values_arrive_whole() -> Result<()> {
     let cluster = nodes(&scratch, 2).start()?;
     conditions::enlarge(&cluster.nodes[0], "sets", Size::Members { key: "k", count: 4_500 })?;
     conditions::enlarge(&cluster.nodes[0], "values", Size::Values { count: 4, bytes: 1 << 20 })?;
-    let too_large = conditions::enlarge(&cluster.nodes[0], "t", Size::Values { count: 1, bytes: 2 << 20 });
+    let too_large =
+        conditions::enlarge(&cluster.nodes[0], "t", Size::Values { count: 1, bytes: (8 << 20) + 1 });
     assert!(too_large.is_err_and(|error| error.to_string().contains("value_too_large")));
     cluster.enable_strong()?;
     conditions::enlarge(&cluster.nodes[0], "strong.t", Size::Values { count: 1_001, bytes: 10 })?;
