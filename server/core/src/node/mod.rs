@@ -30,6 +30,7 @@ mod clients;
 mod queues;
 mod tick;
 
+use crate::base::expiry::ClusterTime;
 use crate::base::hlc::Clock;
 use crate::base::id::{NodeId, OriginId, ShardId};
 use crate::base::idempotency::ReceiptChange;
@@ -374,7 +375,8 @@ impl Node {
         self.end_turn_of_waits();
         self.homes.end_turn(&self.membership, &mut self.turn, self.config.planted);
         self.end_channels();
-        self.news.end_turn(&mut self.turn);
+        let time = ClusterTime(self.stepped_ms.saturating_add_signed(self.cluster_lead_ms()));
+        self.news.end_turn(&mut self.turn, &self.shards, time);
         self.log_epoch.advance(&mut self.turn.batch, self.versions.own(), &self.config);
         self.settling.write(&mut self.turn.batch, self.applied > 0);
         if self.applied != self.applied_written {

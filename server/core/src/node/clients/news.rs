@@ -38,8 +38,8 @@ pub struct NewsLog {
     missed: BTreeSet<ShardId>,
     /// The time of the last tick.
     ticked: ClusterTime,
-    /// The latest time at which a delta was applied since then.
-    applied: ClusterTime,
+    /// The latest time that a delta, a tick or the end of a turn has had.
+    latest: ClusterTime,
     /// The last row of each shard's index of expiry times that was looked at.
     positions: BTreeMap<ShardId, ExpiryRow>,
     /// The time of each shard's last repair. Keys that have expired before it are not announced.
@@ -83,7 +83,7 @@ impl NewsLog {
     /// Begins or ends the news.
     pub(crate) fn set_wanted(&mut self, is_wanted: bool, now: ClusterTime) {
         if is_wanted != self.is_wanted() {
-            *self = NewsLog { since: is_wanted.then_some(now), ..NewsLog::new(self.planted) };
+            *self = NewsLog { since: is_wanted.then_some(now), latest: now, ..NewsLog::new(self.planted) };
         }
     }
 
@@ -144,7 +144,7 @@ impl NewsLog {
         applied: AppliedDelta<'_>,
         before: Result<Vec<Option<KeyBefore>>, StorageError>,
     ) -> Result<(), StorageError> {
-        self.applied = self.applied.max(applied.now);
+        self.latest = self.latest.max(applied.now);
         if let Some(database) = applied.delta.flush.as_ref().and_then(Bucket::database) {
             // As in Redis, FLUSHDB has no events. One from elsewhere must not go unnoticed.
             let fact = if applied.is_of_command { KeyFact::Flushed(database) } else { KeyFact::Missed };
@@ -238,18 +238,28 @@ impl NewsLog {
         if self.due.is_empty() {
             self.announced.retain(|(expiry, ..)| *expiry > self.ticked);
         }
-        // When the clock goes back, expired keys show again, and expire before the positions.
-        let latest = mem::replace(&mut self.ticked, now).max(mem::take(&mut self.applied));
+        self.follow_clock(shards, now);
+        self.ticked = now;
+        let listed = BTreeSet::from_iter(self.due.iter().copied());
+        let due =
+            shards.iter().filter(|(shard, state)| state.replica.has_expired(now) && !listed.contains(shard));
+        self.due.extend(due.map(|(shard, _)| shard));
+    }
+
+    /// Takes note of the time. When it goes back, expired keys show again, and expire before the
+    /// positions.
+    fn follow_clock(&mut self, shards: &Shards, now: ClusterTime) {
+        let latest = mem::replace(&mut self.latest, now);
+        if now >= latest {
+            return;
+        }
+        self.ticked = self.ticked.min(now);
         if latest.before(CLOCK_STEP_MS_MAX) > now {
             shards.ids().for_each(|shard| self.miss(shard));
         }
         self.since = self.since.min(Some(now));
         self.repaired.values_mut().for_each(|time| *time = now.min(*time));
         self.positions.values_mut().for_each(|last| last.due = last.due.min(now));
-        let listed = BTreeSet::from_iter(self.due.iter().copied());
-        let due =
-            shards.iter().filter(|(shard, state)| state.replica.has_expired(now) && !listed.contains(shard));
-        self.due.extend(due.map(|(shard, _)| shard));
     }
 
     /// True if [`NewsLog::announce_expired`] has something to do.
@@ -345,8 +355,12 @@ impl NewsLog {
         Ok(next <= now)
     }
 
-    /// Puts out the news of a turn.
-    pub(crate) fn end_turn(&mut self, turn: &mut Turn) {
+    /// Puts out the news of a turn, after which clients read by the time `now`.
+    pub(crate) fn end_turn(&mut self, turn: &mut Turn, shards: &Shards, now: ClusterTime) {
+        if !self.is_wanted() {
+            return;
+        }
+        self.follow_clock(shards, now);
         self.bytes = 0;
         if self.news.is_empty() && self.missed.is_empty() {
             return;
