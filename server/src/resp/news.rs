@@ -183,10 +183,10 @@ impl NewsDesk<'_> {
             let was_following = self.hub.is_following.send_replace(false);
             self.hub.tracked.set_current(0);
             self.hub.tracked.clear_if_unused();
-            // A new subscriber waits for the next attempts, and has missed nothing so far.
-            let waited_ms = if was_following { 0 } else { SUBSCRIBER_WAIT_MAX.as_millis() as u64 };
-            self.close_subscribers(waited_ms);
             if let Err(ServiceError { problem, .. }) = ended {
+                // A new subscriber waits for the next attempts, and has missed nothing so far.
+                let waited_ms = if was_following { 0 } else { SUBSCRIBER_WAIT_MAX.as_millis() as u64 };
+                self.close_subscribers(waited_ms);
                 if was_following {
                     self.service.metrics.redis_news_breaks.increment(1);
                     tracing::info!(
@@ -203,7 +203,16 @@ impl NewsDesk<'_> {
     async fn follow(&self) -> Result<(), ServiceError> {
         let mut follower = NewsReader(self.service).follow().await?;
         let (mut looked, mut needed) = (Instant::now(), Instant::now());
-        while needed.elapsed() < LINGER_TIME {
+        loop {
+            if needed.elapsed() >= LINGER_TIME {
+                // In this order, a client that is just arriving either counts or waits.
+                let was_following = self.hub.is_following.send_replace(false);
+                if !self.is_needed() {
+                    return Ok(());
+                }
+                self.hub.is_following.send_replace(was_following);
+                needed = Instant::now();
+            }
             let NewsBatch { news, current } = follower.next().await?;
             self.hub.tracked.set_current(current);
             if follower.has_heard_all() {
@@ -218,7 +227,6 @@ impl NewsDesk<'_> {
             // Connections on this thread must send what they have got.
             yield_now().await;
         }
-        Ok(())
     }
 
     fn pass_on(&self, news: Vec<KeyNews>) {
