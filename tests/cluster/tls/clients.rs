@@ -38,7 +38,7 @@ async fn the_clients_of_the_manual_work() {
     assert_eq!(client.bucket("stats").counter("home").increment(5).await.unwrap(), 5);
 
     let curl = "curl -sS --cacert authority/ca.pem -o /dev/null -w '%{http_version} %{http_code}'";
-    operator.run("head -c 3000000 /dev/zero >large");
+    operator.run("head -c 9000000 /dev/zero >large");
     for (options, expected) in [
         ("", "2 200"),
         ("--head", "2 200"),
