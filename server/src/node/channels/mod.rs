@@ -205,7 +205,7 @@ impl Channels {
         self.deliver_about(publication, CHANNELS, channels::outer_name(&publication.channel).0);
     }
 
-    /// Like [`Channels::deliver`], for the channel and the payload of an event of a key.
+    /// Puts the channel and the payload of a key's event into the inboxes of its subscribers.
     pub fn deliver_event(&self, (channel, payload): (Vec<u8>, Vec<u8>), database: u8, key: &[u8]) {
         self.deliver_about(&Publication { channel: channel.into(), payload: payload.into() }, database, key);
     }
