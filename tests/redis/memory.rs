@@ -9,13 +9,13 @@ const LIMIT: &str = "--memory-bytes=512MiB --shards=4";
 const VALUE_BYTES: usize = 1_000_000;
 
 /// Returns a value that does not compress.
-fn value() -> Vec<u8> {
+fn value_of(bytes: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let next = |_| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 56) as u8
     };
-    (0..VALUE_BYTES).map(next).collect()
+    (0..bytes).map(next).collect()
 }
 
 /// Writes a value to the ten keys from `first` on.
@@ -52,7 +52,7 @@ fn check_peaks(cluster: &Cluster) {
 }
 
 fn write_and_read(cluster: &Cluster, node: &NodeProcess, clients: usize) {
-    let value = value();
+    let value = value_of(VALUE_BYTES);
     crowd(node, clients, |connection, number| write_ten(connection, number % 3 * 10, &value));
     check_peaks(cluster);
     let read = format!("MGET {}", (0..30).map(|key| key.to_string()).collect::<Vec<_>>().join(" "));
@@ -79,10 +79,23 @@ fn large_requests_stay_within_the_memory_of_a_node_that_forwards_them_and_of_the
 }
 
 #[test]
+fn timed_quiet_forty_values_of_the_largest_size_stay_within_the_memory_of_a_home_with_two_peers() {
+    let scratch = Scratch::alone("redis-memory-values");
+    let cluster = start(&scratch, &[LIMIT; 3]);
+    cluster.wait_healthy().unwrap();
+    let (node, value) = (&cluster.nodes[home(&mut cluster.nodes[0].redis_client())], value_of(8 << 20));
+    crowd(node, 40, |connection, number| {
+        assert_eq!(connection.call(&[&b"SET"[..], number.to_string().as_bytes(), &value]).to_string(), "OK");
+    });
+    cluster.wait_converged().unwrap();
+    check_peaks(&cluster);
+}
+
+#[test]
 fn clients_that_do_not_read_hold_up_no_small_request_and_lose_their_memory_to_others() {
     let scratch = Scratch::new("redis-memory-slow");
     let cluster = start(&scratch, &[LIMIT]);
-    let (node, value) = (&cluster.nodes[0], value());
+    let (node, value) = (&cluster.nodes[0], value_of(VALUE_BYTES));
     let connection = &mut node.redis_client();
     for field in 0..30 {
         connection.call(&[&b"HSET"[..], b"hash", field.to_string().as_bytes(), &value]);

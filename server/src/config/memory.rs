@@ -27,9 +27,7 @@ pub(super) const CACHE_BYTES_MIN: usize = 64 << 20;
 /// time. Each connection takes up to about 200 KiB beside them, and each peer has its own buffers.
 /// Some replies are counted only when they exist: those that a script makes up, those of writes at
 /// another node, those that are joined from spread data, and answers over HTTP. If Redis replies
-/// fill their share twice, a connection that adds one is closed. The allocator keeps freed memory
-/// for a moment, which adds up to a quarter at a small node that takes many values of megabytes.
-/// `MIMALLOC_PURGE_DELAY=0` turns that off.
+/// fill their share twice, a connection that adds one is closed.
 #[derive(Clone, Copy, Debug)]
 pub struct MemoryShares {
     /// The value of `memory-bytes`.
