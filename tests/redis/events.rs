@@ -5,6 +5,7 @@ use crate::setup::{connect_all, expect, home, numbered, repeat_until, spread, st
 use meridian_harness::resp::Connection;
 use meridian_harness::{Cluster, Scratch};
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 /// Subscribes to the events of all keys of all databases.
 fn listen(mut connection: Connection) -> Connection {
@@ -89,6 +90,29 @@ fn timed_every_node_hears_once_of_the_changes_of_another_region_and_of_http() {
     repeat_until(&mut writer, "SELECT 16", "OK");
     repeat_until(&mut writer, "RPUSH jobs a", "1");
     subscribers.iter_mut().for_each(|subscriber| expect_events(subscriber, "16:jobs rpush"));
+}
+
+#[test]
+fn timed_a_subscriber_that_comes_as_its_node_stops_following_the_homes_stays_open() {
+    let scratch = Scratch::new("redis-events-linger");
+    let cluster = start(&scratch, &["--shards=1 --notify-keyspace-events=K$"]);
+    let mut writer = cluster.nodes[0].redis_client();
+    let mut write_for = |ms| {
+        let end = Instant::now() + Duration::from_millis(ms);
+        while Instant::now() < end {
+            expect(&mut writer, "SET other v");
+        }
+        expect(&mut writer, "SET k v");
+    };
+    // The node stops two seconds after its last look that found a subscriber, and looks every 100 ms.
+    for absence_ms in [1_900, 1_940, 1_980, 0] {
+        let mut subscriber = cluster.nodes[0].redis_client();
+        expect(&mut subscriber, "PSUBSCRIBE __keyspace@0__:k");
+        write_for(250);
+        expect_events(&mut subscriber, "0:k set");
+        drop(subscriber);
+        write_for(absence_ms);
+    }
 }
 
 #[test]

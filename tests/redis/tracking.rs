@@ -4,8 +4,8 @@ use crate::access::{create, log_in};
 use crate::setup::{connect_all, expect, home, numbered, start};
 use meridian_harness::resp::{Connection, Frame, encode_line};
 use meridian_harness::{Scratch, wait_until};
-
 use std::thread;
+use std::time::{Duration, Instant};
 
 const DROP_ALL: &str = r#">["invalidate", null]"#;
 
@@ -159,6 +159,30 @@ fn a_client_drops_everything_when_its_node_does_not_hear_from_the_home() {
             break;
         }
     }
+}
+
+#[test]
+fn timed_a_cache_is_told_within_a_second_behind_a_waiting_command_and_when_its_home_goes_silent() {
+    let scratch = Scratch::new("redis-tracking-second");
+    let cluster = start(&scratch, &["--shards=4"; 3]);
+    cluster.wait_voters(3, 3).expect("a coordinator");
+    let first = home(&mut cluster.nodes[0].redis_client());
+    let [primary, own, third] = [0, 1, 2].map(|step| &cluster.nodes[(first + step) % 3]);
+    let mut writer = primary.redis_client();
+    let told_after = |command: &str, change: &mut dyn FnMut()| {
+        let mut cache = track(own.redis_client(), "ON");
+        expect(&mut cache, "GET k");
+        cache.send(&encode_line(command)).unwrap();
+        change();
+        let changed = Instant::now();
+        while !cache.receive().expect("a push").to_string().starts_with(r#">["invalidate""#) {}
+        assert!(changed.elapsed() < Duration::from_secs(1), "behind {command}: {:?}", changed.elapsed());
+    };
+    told_after("BLPOP list 0", &mut || expect(&mut writer, "SET k 1"));
+    // The confirmation of a subscription waits for all peers.
+    third.freeze().unwrap();
+    told_after("SUBSCRIBE news", &mut || expect(&mut writer, "SET k 2"));
+    told_after("PING", &mut || primary.freeze().unwrap());
 }
 
 #[test]
