@@ -36,6 +36,9 @@ pub struct BackupParts {
     /// The id of the cluster. It is empty from a node of an earlier release.
     #[serde(default)]
     pub cluster: String,
+    /// A text that tells apart clusters with the same id, as all those without certificates have.
+    #[serde(default)]
+    pub founding: String,
 }
 
 /// The result of an exchange between the holders of each shard.

@@ -155,7 +155,12 @@ pub(super) fn json(body: &impl Serialize) -> Answer {
 
 /// Like [`json`], for a body that no cache may keep.
 pub(super) fn secret(body: &impl Serialize) -> Answer {
-    let mut answer = json(body);
+    uncached(serde_json::to_vec(body).expect("plain data can be written as JSON").into())
+}
+
+/// Like [`secret`], for bytes that are ready.
+pub(super) fn uncached(body: Bytes) -> Answer {
+    let mut answer = with_body(StatusCode::OK, JSON, body);
     answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer
 }

@@ -16,7 +16,6 @@ use meridian_core::base::shard_table::{ShardRanges, ShardTable};
 use meridian_core::causal::frontier::Frontier;
 use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::Node;
-use meridian_core::query::dump::{self, DumpEnd, TakeValue};
 use meridian_core::query::feed::FeedSource;
 use meridian_core::query::inspect::{Inspection, inspect};
 use meridian_core::query::listing::{self, Entry, ListedKey, Position, Query, Replicas};
@@ -303,22 +302,6 @@ impl Published {
             is_plain: self.is_plain(bucket)?,
         };
         listing::page(replicas, bucket, query, take)
-    }
-
-    /// Passes on all values of a shard, until `take` breaks.
-    ///
-    /// # Errors
-    /// As [`dump::shard`], and [`Refusal::Quarantined`].
-    pub fn dump(&self, now: ClusterTime, shard: ShardId, take: TakeValue<'_>) -> Result<(), Failure> {
-        let ReplicaView { summary, range_tombstones, .. } = self.replicas.at(shard);
-        if !summary.in_service {
-            return Err(Refusal::Quarantined.into());
-        }
-        let rows = LiveRows { disk: &self.snapshot, origins: &self.replicas.origins, range_tombstones };
-        match dump::shard(&rows, &summary.vector, now, shard, self.has_databases()?, take) {
-            Ok(()) | Err(DumpEnd::Stopped) => Ok(()),
-            Err(DumpEnd::Storage(error)) => Err(error.into()),
-        }
     }
 
     /// Returns a bucket whose name has a prefix, and that has a key in one of these shards.

@@ -80,6 +80,9 @@ pub struct ExportLine {
     /// In a backup, the number of times that the item was taken.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub attempts: Option<u64>,
+    /// Among the changes of a part, true for a key that does not exist.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub deleted: bool,
 }
 
 impl ExportLine {
@@ -93,6 +96,7 @@ impl ExportLine {
     pub fn is_of_backup(&self) -> bool {
         self.error.is_some()
             || self.redis
+            || self.deleted
             || self.bucket.is_some()
             || self.policy.as_ref().or(self.token.as_ref()).is_some()
             || self.revision.or(self.expires_at_ms).or(self.attempts).is_some()

@@ -4,3 +4,4 @@ pub mod line;
 pub mod saved_stream;
 pub mod elements;
 pub mod vector;
+pub mod position;

@@ -4,6 +4,7 @@
 use meridian_core::causal::version_vector::VersionVector;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Not;
 
 /// The header of a request that asks for the line. Earlier releases ignore it, but refuse
 /// unknown parameters and unknown headers that begin with `Meridian-`.
@@ -11,19 +12,40 @@ pub const PREFER: &str = "prefer";
 /// The value of [`PREFER`].
 pub const PREFER_VECTOR: &str = "vector";
 
-/// The version vector of the snapshot from which a part was read.
-#[derive(Serialize, Deserialize)]
+/// The state of the snapshot from which a part was read.
+#[derive(Default, Serialize, Deserialize)]
 pub struct PartVector {
     /// The last sequence of each origin. It needs no anchors, which only a replica could look up.
     vector: BTreeMap<u64, u64>,
+    /// The value of `since` that asks for the changes after this snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<String>,
+    /// True if the part has only the keys that have changed.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub changes: bool,
 }
 
 impl PartVector {
-    /// Returns the line for a version vector.
-    pub fn line(vector: &VersionVector) -> Vec<u8> {
-        let vector = vector.iter().map(|dot| (dot.origin.0, dot.seq)).collect();
-        let text = serde_json::to_string(&PartVector { vector }).expect("it is plain data");
-        (text + "\n").into()
+    /// Returns the state of a whole part without a position.
+    pub fn of(vector: &VersionVector) -> PartVector {
+        PartVector {
+            vector: vector.iter().map(|dot| (dot.origin.0, dot.seq)).collect(),
+            ..PartVector::default()
+        }
+    }
+
+    /// Returns the line.
+    pub fn line(&self) -> Vec<u8> {
+        (serde_json::to_string(self).expect("it is plain data") + "\n").into()
+    }
+
+    /// Takes the position of a later snapshot, and adds its writes.
+    pub fn follow(&mut self, later: PartVector) {
+        for (origin, seq) in later.vector {
+            let own = self.vector.entry(origin).or_default();
+            *own = seq.max(*own);
+        }
+        self.position = later.position;
     }
 
     /// True if some lines begin with a vector.

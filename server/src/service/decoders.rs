@@ -142,6 +142,8 @@ fn calls() -> Vec<Vec<u8>> {
         }),
         PeerCall::BackupShard(ShardId(3)),
         PeerCall::BackupStrong(7),
+        PeerCall::ShardChanges(ShardId(3), vec![7, 1]),
+        PeerCall::StrongChanges(7, vec![7, 0, 7, 5]),
         PeerCall::Settle,
         PeerCall::Await(AwaitCall {
             bucket: bucket.clone(),

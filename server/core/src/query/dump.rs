@@ -1,6 +1,7 @@
 //! All values of a shard, for a backup. They are passed on one by one, so a shard, a set or a map
 //! of any size takes little memory.
 
+use super::feed::FeedSource;
 use crate::base::expiry::ClusterTime;
 use crate::base::id::ShardId;
 use crate::base::name::{Bucket, Key, Member};
@@ -75,20 +76,49 @@ pub fn shard(
 ) -> Result<(), DumpEnd> {
     let mut last = None;
     while let Some(bucket) = rows::next_bucket(rows.disk, shard, last.as_ref())? {
-        let is_plain = has_databases && bucket.database().is_some() || bucket.is_queue();
         let mut keys = keys_after(rows, shard, &bucket, None)?;
         while let Some(last_key) = keys.last() {
             for key in &keys {
-                let view = View::new(rows, vector, now, KeyRef::key(shard, &bucket, key));
-                let (shown, head) = ShownKey::open(view.plain(is_plain))?;
-                let types = single::key_types(shown.view(), &head, shown.view().types(&head)?, None)?;
-                KeyDump { expiry: head.expiry(), take }.each_type(shown.view(), &head, &types, false)?;
+                values(View::new(rows, vector, now, KeyRef::key(shard, &bucket, key)), has_databases, take)?;
             }
             keys = keys_after(rows, shard, &bucket, Some(last_key))?;
         }
         last = Some(bucket);
     }
     Ok(())
+}
+
+/// Passes on the values that a dump of its shard has for one key. Returns false if there are none.
+///
+/// # Errors
+/// As [`shard`].
+pub fn key(
+    source: FeedSource<'_>,
+    has_databases: bool,
+    bucket: &Bucket,
+    key: &Key,
+    take: TakeValue<'_>,
+) -> Result<bool, DumpEnd> {
+    let FeedSource { rows, shard, reach, now, .. } = source;
+    let key = KeyRef::key(shard, bucket, key);
+    // A deleted key may still hide more rows than a read can pass.
+    if rows::get_stored_head(rows.disk, rows.origins, key)?.is_none() {
+        return Ok(false);
+    }
+    let mut exists = false;
+    values(View::new(rows, reach.vector, now, key), has_databases, &mut |value| {
+        exists = true;
+        take(value)
+    })?;
+    Ok(exists)
+}
+
+fn values(view: View<'_>, has_databases: bool, take: TakeValue<'_>) -> Result<(), DumpEnd> {
+    let bucket = view.key_ref.bucket;
+    let is_plain = has_databases && bucket.database().is_some() || bucket.is_queue();
+    let (shown, head) = ShownKey::open(view.plain(is_plain))?;
+    let types = single::key_types(shown.view(), &head, shown.view().types(&head)?, None)?;
+    KeyDump { expiry: head.expiry(), take }.each_type(shown.view(), &head, &types, false)
 }
 
 /// Returns the next keys that have a head or a placeholder.

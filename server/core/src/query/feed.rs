@@ -218,7 +218,8 @@ impl FeedPosition {
                 self.reported.raise(delta.dot);
             }
             if rest != Rest::More {
-                return Ok(true);
+                // The log gives a full version vector no deltas of further origins.
+                return Ok(self.reported.includes(source.reach.vector));
             }
         }
         Ok(false)

@@ -4,8 +4,9 @@
 
 pub mod awaited;
 pub mod listing;
-pub mod dump;
 pub mod feed;
+pub mod dump;
+pub mod increment;
 pub mod rehearsal;
 pub mod plain_key;
 pub mod key_news;

@@ -8,24 +8,30 @@ use crate::http::parameters::{Parameters, invalid};
 use crate::http::route::RestoreAction;
 use crate::http::{body, consistency, names};
 use crate::saved::line::ExportLine;
+use crate::saved::position::PartPosition;
 use crate::saved::vector::{PREFER, PREFER_VECTOR};
 use crate::service::backup::STALL_TIME_MAX;
 use crate::service::reply::{Feed, FeedEvent};
 use crate::service::request::CallOptions;
 use crate::service::strong::StrongOptions;
-use futures_util::{StreamExt as _, stream};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
 use hyper::Method;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
-use meridian_api::backup::{Raised, Settled};
+use meridian_api::backup::{Raised, SHARD_PART, Settled};
 use meridian_api::error::Code;
 use meridian_api::input;
 use meridian_api::placements::NO_PLACEMENT;
 use std::task::{Poll, ready};
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Maximum bytes of a stored token. A longer one is refused.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
-const LEVEL: [&str; 2] = ["consistency", "timeout"];
+/// The bytes and the time from which a part is sent as a stream.
+const SMALL_PART: (usize, Duration) = (64 << 10, Duration::from_millis(100));
 
 /// Answers with the names of the parts, or with the lines of one.
 pub(in crate::http) async fn respond(
@@ -45,18 +51,45 @@ pub(in crate::http) async fn respond(
     if parts.method != Method::GET {
         return Err(ApiError::method("GET"));
     }
-    let options = options(&mut exchange.parameters(&LEVEL)?)?;
+    let mut parameters = exchange.parameters(&["since", "consistency", "timeout"])?;
+    let no_position = || invalid("`since` must be the `position` in the first line of an earlier answer");
+    let since = parameters.text("since")?.map(|text| PartPosition::parse(&text).ok_or_else(no_position));
+    let (since, options) = (since.transpose()?, options(&mut parameters)?);
     let unknown = || ApiError::new(Code::PathNotFound, "unknown part: GET /v1/backup lists them");
     let part = service.backup_part(name).ok_or_else(unknown)?;
-    let wants_vector = parts.headers.get(PREFER).is_some_and(|value| value == PREFER_VECTOR);
-    let feed = service.backup(caller, options, part, wants_vector).await?;
-    let feed = audited(feed, Act::begin_owned(Caller::clone(caller), "back up", name.into()));
-    let mut answer = answer::events(feed.map(|event| Ok(lines(event).into())));
+    let is_increment = since.is_some();
+    let wants_vector = is_increment || parts.headers.get(PREFER).is_some_and(|value| value == PREFER_VECTOR);
+    let mut feed = service.backup(caller, options, part, wants_vector, since).await?;
+    // An increment has its line for the policies. One for each shard in each minute would flood the
+    // log.
+    if !is_increment || !name.starts_with(SHARD_PART) {
+        feed = audited(feed, Act::begin_owned(Caller::clone(caller), "back up", name.into()));
+    }
+    let mut answer = answer_with(feed.map(|event| Bytes::from(lines(event))).boxed()).await;
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/jsonl"));
     // The client reads nothing while it uploads what it has.
     answer.extensions_mut().insert(Patience(STALL_TIME_MAX));
     answer::set_harmless(&mut answer);
     Ok(answer)
+}
+
+/// Returns the answer with some lines. A stream ends its connection, and an increment would open
+/// one for each shard. So a small part is sent at once.
+async fn answer_with(mut pieces: BoxStream<'static, Bytes>) -> Answer {
+    let mut first = Vec::new();
+    let collect = async {
+        while let Some(piece) = pieces.next().await {
+            first.extend_from_slice(&piece);
+            if first.len() >= SMALL_PART.0 {
+                return false;
+            }
+        }
+        true
+    };
+    if timeout(SMALL_PART.1, collect).await == Ok(true) {
+        return answer::uncached(first.into());
+    }
+    answer::events(stream::iter([first.into()]).chain(pieces).map(Ok))
 }
 
 /// Ends an act with the last event of a part.

@@ -3,6 +3,7 @@
 use crate::saved::elements;
 use crate::saved::line::{ExportLine, raw};
 use crate::saved::saved_stream;
+use crate::saved::vector::PartVector;
 use crate::service::error::ServiceError;
 use crate::service::reply::{Feed, FeedEvent};
 use crate::service::state::Service;
@@ -124,6 +125,18 @@ impl PartLines {
             ..ExportLine::of_key(key.as_bytes())
         };
         self.line(&line.with_bytes(entry.value.content_type.as_str(), &entry.value.bytes))
+    }
+
+    /// Adds the line of a key that does not exist.
+    pub(super) fn deleted(&mut self, bucket: &Bucket, key: &Key) -> ControlFlow<()> {
+        self.enter(bucket)?;
+        self.line(&ExportLine { deleted: true, ..ExportLine::of_key(key.as_bytes()) })
+    }
+
+    /// Adds the line that stands before all others, and is not counted.
+    pub(super) fn vector(&mut self, vector: &PartVector) {
+        assert!(self.count == 0, "the vector of a part follows {} lines", self.count);
+        self.chunk = vector.line();
     }
 
     /// Adds the line of a policy, which has the body of its PUT.

@@ -3,6 +3,7 @@
 //! The modules are listed in reading order: each uses only those above it.
 
 mod lines;
+mod snapshots;
 mod parts;
 mod restore;
 

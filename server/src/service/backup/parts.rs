@@ -1,10 +1,12 @@
 //! The parts of a backup: their rights, the node that reads each, and the writes that it waits for.
 
 use super::lines::produce;
+use super::snapshots::PartReader;
 use crate::auth::Caller;
 use crate::node::clock;
 use crate::peers::PeerStatus;
 use crate::saved::line::ExportLine;
+use crate::saved::position::PartPosition;
 use crate::saved::vector::PartVector;
 use crate::service::error::ServiceError;
 use crate::service::forward::frames::PeerCall;
@@ -16,17 +18,18 @@ use crate::service::state::Service;
 use crate::service::strong::StrongOptions;
 use crate::service::watch::calls::while_allowed;
 use crate::service::{levels, local};
-use futures_util::future::{ready, try_join_all};
+use futures_util::future::try_join_all;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use meridian_api::backup::{BackupParts, POLICIES_PART, SHARD_PART, STRONG_PART, TOKENS_PART};
 use meridian_api::error::Code;
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::base::name::Bucket;
 use meridian_core::base::placement_name::PlacementName;
+use meridian_core::cluster::coordinator::Lineage;
 use meridian_core::node::Condition;
-use meridian_core::query::dump::TakeValue;
 use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Query};
 use meridian_core::strong::{Revision, StrongRequest};
+use meridian_core::types::Refusal;
 use meridian_core::types::policy::Policy;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -101,6 +104,10 @@ impl Service {
         let parts = self.parts_of(placement).filter(|part| has_strong || !matches!(part, BackupPart::Strong));
         list.parts = parts.map(BackupPart::name).collect();
         list.cluster = self.peers.cluster().to_string();
+        if let Some(Lineage { founded_ms, founder, .. }) = self.node.membership().map().map(|map| map.lineage)
+        {
+            list.founding = format!("{founded_ms}-{:x}", founder.0);
+        }
         Ok(list)
     }
 
@@ -137,22 +144,28 @@ impl Service {
     }
 
     /// Returns the lines of a part. They have every write that a read at the level would see.
-    /// With `wants_vector`, a [`PartVector`] stands before them if the holder has sent one.
+    /// With `wants_vector`, a [`PartVector`] stands before them if the holder has sent one. With
+    /// `since`, a shard and the strong keys may have only their changes.
     pub(crate) async fn backup(
         &self,
         caller: &Caller,
         options: CallOptions,
         part: BackupPart,
         wants_vector: bool,
+        since: Option<PartPosition>,
     ) -> Result<Feed, ServiceError> {
         check_reads_all(caller)?;
-        let system_vector = || PartVector::line(self.node.published().replicas.vector(self.shards.system()));
+        if since.is_some() && !self.node.membership().version().has_format(11) {
+            return Err(Refusal::NotSwitched("an incremental backup").into());
+        }
+        let system_vector =
+            || PartVector::of(self.node.published().replicas.vector(self.shards.system())).line();
         let feed = match part {
             BackupPart::Shard(shard) => {
                 self.check_inside(shard.placement())?;
-                self.backup_shard(caller, options, shard).await?
+                self.backup_shard(caller, options, shard, since).await?
             }
-            BackupPart::Strong => self.backup_strong(options).await?,
+            BackupPart::Strong => self.backup_strong(options, since).await?,
             BackupPart::Policies(placement) => {
                 self.fetch_system_shard(&options).await?;
                 let vector = system_vector();
@@ -171,9 +184,7 @@ impl Service {
             }
         };
         // Commands of earlier releases refuse a line that they do not know.
-        let is_vector =
-            |event: &FeedEvent| matches!(event, FeedEvent::Lines(lines) if PartVector::begins(lines));
-        let feed = feed.filter(move |event| ready(wants_vector || !is_vector(event))).boxed();
+        let feed = if wants_vector { feed } else { feed.map(without_vector).boxed() };
         // Parts have a limit of their own, so watchers cannot keep a backup from being made.
         Ok(while_allowed(feed, self.access.clone(), caller.clone(), ()))
     }
@@ -183,12 +194,14 @@ impl Service {
         caller: &Caller,
         options: CallOptions,
         shard: ShardId,
+        since: Option<PartPosition>,
     ) -> Result<Feed, ServiceError> {
         if shard >= self.shards.system() && shard.placement().is_none() {
             return Err(ServiceError::not_served());
         }
         if let Route::Forward(nodes) = self.route(caller, &options, &ShardCall(shard)).await? {
-            return self.forward_part(&options, nodes, PeerCall::BackupShard(shard)).await;
+            let call = since.map_or(PeerCall::BackupShard(shard), |it| PeerCall::ShardChanges(shard, it.0));
+            return self.forward_part(&options, nodes, call).await;
         }
         levels::before_read(self, shard, true, &options.consistency).await?;
         let (published, now) = (self.node.published(), self.node.cluster_time());
@@ -196,21 +209,25 @@ impl Service {
         if !self.serves(shard) {
             return Err(ServiceError::not_served());
         }
-        let vector = PartVector::line(published.replicas.vector(shard));
-        let node = self.node.clone();
-        let feed = produce(self, move |lines| {
-            let take: TakeValue<'_> = &mut |value| lines.value(value);
+        let takes_vector = !matches!(caller, Caller::Peer)
+            || since.is_some()
+            || self.node.membership().version().has_format(11);
+        let (node, reader) = (self.node.clone(), PartReader { since, takes_vector });
+        produce(self, move |lines| {
             // The snapshot is the earlier one. This reports a damaged row to the node.
-            node.read_published(|_| published.dump(now, shard, take)).map_err(local::failed)
-        })?;
-        // A node of an earlier release would pass the vector on to a client that has not asked.
-        if matches!(caller, Caller::Peer) && !self.node.membership().version().has_format(11) {
-            return Ok(feed);
-        }
-        Ok(after_line(vector, feed))
+            let read = node.read_published(|_| {
+                let has_databases = published.has_databases()?;
+                Ok(published.with_feed(now, shard, |source| reader.shard(source, has_databases, lines))??)
+            });
+            read.map_err(local::failed)
+        })
     }
 
-    async fn backup_strong(&self, options: CallOptions) -> Result<Feed, ServiceError> {
+    async fn backup_strong(
+        &self,
+        options: CallOptions,
+        since: Option<PartPosition>,
+    ) -> Result<Feed, ServiceError> {
         self.check_strong_enabled()?;
         let mut current = 0;
         if options.consistency.level.is_some() {
@@ -220,10 +237,12 @@ impl Service {
             answer.result?;
             current = answer.revision.expect("a majority has confirmed the reply");
         }
-        match self.backup_copy(&options, current).await {
+        match self.backup_copy(&options, current, since.clone()).await {
             Err(error) if error.problem.status >= 500 && !self.data_nodes().is_empty() => {
                 let nodes = Candidates::of_read(self.data_nodes());
-                self.forward_part(&options, nodes, PeerCall::BackupStrong(current)).await
+                let call = since
+                    .map_or(PeerCall::BackupStrong(current), |it| PeerCall::StrongChanges(current, it.0));
+                self.forward_part(&options, nodes, call).await
             }
             feed => feed,
         }
@@ -234,31 +253,20 @@ impl Service {
         &self,
         options: &CallOptions,
         current: Revision,
+        since: Option<PartPosition>,
     ) -> Result<Feed, ServiceError> {
         let deadline = Instant::now() + options.consistency.timeout;
-        let (published, revision) = loop {
+        let published = loop {
             let published = self.node.published();
             match self.read_copy(&published, |copy| Ok(copy.revision()))? {
-                revision if revision >= current => break (published, revision),
+                revision if revision >= current => break published,
                 _ if Instant::now() < deadline => sleep(CHECK_INTERVAL).await,
                 _ => return Err(still_fetching("the strong keys")),
             }
         };
-        let service = self.clone();
-        produce(self, move |lines| {
-            let _gone = lines.line(&ExportLine { revision: Some(revision), ..ExportLine::default() });
-            service.read_copy(&published, |copy| {
-                let mut read = Ok(());
-                copy.export(&mut |exported| match exported {
-                    Ok((bucket, key, entry)) => lines.entry(&bucket, &key, &entry),
-                    Err(damage) => {
-                        read = Err(damage);
-                        ControlFlow::Break(())
-                    }
-                })?;
-                read
-            })
-        })
+        let takes_vector = since.is_some() || self.node.membership().version().has_format(11);
+        let (service, reader) = (self.clone(), PartReader { since, takes_vector });
+        produce(self, move |lines| service.read_copy(&published, |copy| reader.strong(copy, lines)))
     }
 
     fn backup_policies(&self, placement: Option<PlacementName>) -> Result<Feed, ServiceError> {
@@ -341,6 +349,16 @@ impl Service {
 /// Returns a feed that begins with a line in an event of its own.
 fn after_line(line: Vec<u8>, feed: Feed) -> Feed {
     stream::iter([FeedEvent::Lines(line)]).chain(feed).boxed()
+}
+
+fn without_vector(mut event: FeedEvent) -> FeedEvent {
+    if let FeedEvent::Lines(lines) = &mut event
+        && PartVector::begins(lines)
+        && let Some(end) = lines.iter().position(|byte| *byte == b'\n')
+    {
+        lines.drain(..=end);
+    }
+    event
 }
 
 fn still_fetching(what: &str) -> ServiceError {

@@ -81,6 +81,9 @@ pub(in crate::service) enum PeerCall {
     Repeated(RepeatedCall),
     /// Asks for the news of the Redis keys in these shards, also since format 11.
     KeyNews(ShardSet),
+    /// The two calls of a backup with the numbers of a position, also since format 11.
+    ShardChanges(ShardId, Vec<u64>),
+    StrongChanges(u64, Vec<u64>),
 }
 
 // -- calls ----------------------------------------------------------------------------------------
@@ -115,7 +118,8 @@ wire_enums! {
         7 StrongWatch(call), 8 MisnamedBucket, 9 Buckets(call), 10 BackupShard(shard),
         11 BackupStrong(revision), 12 Settle, 13 Job(call), 14 Replicas(call),
         15 HomeJob(call), 16 Bundle(calls), 17 Await(call), 18 HomeWrite(call), 19 HomeBatch(call),
-        20 Popped(id), 21 Repeated(call), 22 KeyNews(shards)
+        20 Popped(id), 21 Repeated(call), 22 KeyNews(shards), 23 ShardChanges(shard, since),
+        24 StrongChanges(revision, since)
     }
     StaleCall { 1 Get(bucket, key, precondition), 2 List(call) }
     Precondition { 1 None, 2 Revision(revision), 3 Exists, 4 Absent }

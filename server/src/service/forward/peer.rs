@@ -9,6 +9,7 @@ use crate::net::budget::Share;
 use crate::net::pool::{Reservation, UNCOUNTED_BYTES};
 use crate::peers::CallStream;
 use crate::peers::quic::frame;
+use crate::saved::position::PartPosition;
 use crate::service::error::ServiceError;
 use crate::service::key_news::source::ServedShards;
 use crate::service::local;
@@ -160,9 +161,17 @@ async fn answer(
             return Ok((wire::encode(&Served::new(Ok(held.is_some()), None)).into(), held));
         }
         PeerCall::BackupShard(shard) => {
-            return service.backup_shard(caller, options, shard).await.map(opened);
+            return service.backup_shard(caller, options, shard, None).await.map(opened);
         }
-        PeerCall::BackupStrong(revision) => return service.backup_copy(&options, revision).await.map(opened),
+        PeerCall::ShardChanges(shard, since) => {
+            return service.backup_shard(caller, options, shard, PartPosition::new(since)).await.map(opened);
+        }
+        PeerCall::StrongChanges(revision, since) => {
+            return service.backup_copy(&options, revision, PartPosition::new(since)).await.map(opened);
+        }
+        PeerCall::BackupStrong(revision) => {
+            return service.backup_copy(&options, revision, None).await.map(opened);
+        }
         PeerCall::KeyNews(shards) => {
             return ServedShards { service: service.clone(), shards }.open().await.map(opened);
         }

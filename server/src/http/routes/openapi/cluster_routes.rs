@@ -110,7 +110,7 @@ pub(super) fn backups() -> Vec<ApiOperation> {
             .takes("placement.backup")
             .fails(&[PlacementRequired, PlacementUnknown, NotInRegion]),
         ApiOperation::new("get /v1/backup/{part}", "getBackupPart", "Read a part of a backup")
-            .takes("consistency timeout")
+            .takes("since.backup consistency timeout")
             .answers(
                 200,
                 "JSON Lines. The schema describes one line. The part is whole only if the last line has `complete`.",

@@ -207,6 +207,11 @@ fn of_cluster() -> Vec<FieldRow> {
             matching("^([a-z][a-z0-9]|none)$"),
             "A placement, or `none` for all other data. A cluster with placements needs it.",
         ),
+        (
+            "since.backup",
+            matching("^p([.][0-9a-f]{1,16}){0,256}$"),
+            "The `position` of an earlier answer, or `p` for none. The answer then begins with a line that has the next `position`, and `changes` if only the changed keys follow.",
+        ),
         ("all.shards", flag(), "Lists all shards, and not only those that differ."),
         ("region.queues", matching("^[a-z0-9][a-z0-9-]{0,20}$"), "The region of the Redis primaries."),
         (
