@@ -16,6 +16,8 @@ pub enum Fault {
     SyncErrorIgnored,
     /// In the shell: a watcher goes on after a repair as if it had been told of everything.
     FeedSkipsRepair,
+    /// In the shell: an increment has no key of a shard whose log cannot tell the changes.
+    IncrementSkipsRepair,
     /// In the machines: the clocks of a queue database's holders differ by 8 s.
     ClocksApart,
     /// In a client: it takes another pin although an attempt may have been applied.
@@ -24,7 +26,7 @@ pub enum Fault {
 
 /// The planted bugs that the schedules or the simulator notice, with their names on the command
 /// line.
-pub const FAULTS: [(&str, Fault); 129] = [
+pub const FAULTS: [(&str, Fault); 130] = [
     ("no-causal-gate", Fault::Engine(Bug::NoCausalGate)),
     ("range-kill-by-receiver", Fault::Engine(Bug::RangeKillByReceiver)),
     ("age-from-arrival", Fault::Engine(Bug::AgeFromArrival)),
@@ -154,6 +156,7 @@ pub const FAULTS: [(&str, Fault); 129] = [
     ("sync-skipped", Fault::SyncSkipped),
     ("sync-error-ignored", Fault::SyncErrorIgnored),
     ("feed-skips-repair", Fault::FeedSkipsRepair),
+    ("increment-skips-repair", Fault::IncrementSkipsRepair),
 ];
 
 impl Fault {
@@ -318,6 +321,7 @@ impl Fault {
             self,
             Fault::SyncErrorIgnored
                 | Fault::FeedSkipsRepair
+                | Fault::IncrementSkipsRepair
                 | Fault::Engine(
                     Bug::AgeFromArrival
                         | Bug::MajorityTooSmall

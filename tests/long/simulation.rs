@@ -54,6 +54,7 @@ fn two_cluster_hours_have_no_violation() {
         figures.readied,
         figures.retries,
         figures.watched,
+        figures.increments,
         figures.healthy,
         figures.full,
         figures.refused,

@@ -39,6 +39,8 @@ pub struct Figures {
     pub retries: u64,
     /// Changes that watchers were told.
     pub watched: u64,
+    /// Increments of a shard after which a chain of backups was compared with a replica.
+    pub increments: u64,
     /// Verdicts of "healthy" that were checked before the faults ended.
     pub healthy: u64,
     /// Judgements of keys that expire, for each of [`MODELLED_TYPES`].
@@ -172,6 +174,7 @@ impl Figures {
         self.readied += other.readied;
         self.retries += other.retries;
         self.watched += other.watched;
+        self.increments += other.increments;
         self.healthy += other.healthy;
         self.judged.iter_mut().zip(other.judged).for_each(|(sum, more)| sum.add(more));
         self.strong.add(other.strong);
@@ -258,7 +261,11 @@ impl fmt::Display for Figures {
         write!(f, "({} excused), ", self.level_reads_excused)?;
         write!(f, "{} in a region, ", self.region_reads)?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
-        write!(f, "{watched} watched changes, {} times healthy; ", self.healthy)?;
+        write!(
+            f,
+            "{watched} watched changes, {} increments, {} times healthy; ",
+            self.increments, self.healthy
+        )?;
         write!(f, "{} reads after a bootstrap, {} peers caught up with, ", self.first_reads, self.readied)?;
         let mut judged = Judged::default();
         self.judged.iter().for_each(|of_type| judged.add(*of_type));

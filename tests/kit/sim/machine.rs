@@ -15,6 +15,9 @@ use meridian_core::replica::Replica;
 use meridian_core::store::storage::{MemStorage, Storage};
 use std::collections::{BTreeSet, VecDeque};
 
+/// The true time at which a simulation begins, in milliseconds since 1970.
+pub(super) const START_MS: u64 = 1_750_000_000_000;
+
 /// Maximum number of inputs of a turn, as in the server.
 const INPUTS_MAX: usize = 32;
 
@@ -93,7 +96,7 @@ impl MachineClock {
         let drifted = now_us.saturating_add_signed(now_us as i64 * self.drift_ppm / 1_000_000);
         let mono_ms = drifted / 1_000;
         // A day in 2025.
-        Now { mono_ms, wall_ms: (1_750_000_000_000 + mono_ms).saturating_add_signed(self.ahead_ms) }
+        Now { mono_ms, wall_ms: (START_MS + mono_ms).saturating_add_signed(self.ahead_ms) }
     }
 
     /// Returns a true time that is not later than a time of the monotonic clock.

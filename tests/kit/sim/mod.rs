@@ -49,6 +49,7 @@ mod network;
 mod outsiders;
 mod pages;
 mod pins;
+mod backups;
 mod carts;
 mod members;
 mod machine;
@@ -246,6 +247,7 @@ struct Simulation {
     connected: BTreeSet<(usize, usize)>,
     workload: Workload<Context>,
     watchers: Vec<Watcher>,
+    backups: backups::BackupChain,
     requests: BTreeMap<RequestId, Pending>,
     request_count: u64,
     history: History,
@@ -317,6 +319,7 @@ impl Simulation {
             connected: BTreeSet::new(),
             workload: Workload::new(plan.clients),
             watchers: vec![Watcher::default(); WATCHERS],
+            backups: backups::BackupChain::default(),
             requests: BTreeMap::new(),
             request_count: 0,
             history: History::default(),
@@ -394,6 +397,7 @@ impl Simulation {
                 self.use_pins(machine);
                 self.read_in_session(machine)?;
                 self.watch(machine)?;
+                self.back_up(machine)?;
                 self.check_health()?;
                 self.upgrade_if_due(machine)?;
             }
