@@ -13,7 +13,7 @@ SIM_SEEDS ?= 0..60
 # Number of counters of `make expiry-test`.
 COUNTERS ?= 1000000
 
-# Number of keys of `make transfer` and `make backup-test`.
+# Number of keys of `make transfer`, `make chain` and `make backup-test`.
 KEYS ?= 1000000
 
 # Options of `make chaos`, like ARGS="--seed 42 --all", and of `make drill`, `lag`, `failover` and `peers`.
@@ -207,6 +207,11 @@ transfer: build ## measures import, export, backup and restore with KEYS keys; a
 	cargo run --release --quiet --package meridian-bench -- transfer \
 		--bin $(TARGET_DIRECTORY)/release/meridian --keys $(KEYS)
 
+.PHONY: chain
+chain: build ## compares increments with full backups, and restores a chain of 1,440; takes half an hour
+	cargo run --release --quiet --package meridian-bench -- chain \
+		--bin $(TARGET_DIRECTORY)/release/meridian --keys $(KEYS)
+
 # The tests of these targets are built as in `make check`.
 SUITE = cp -f "$(TARGET_DIRECTORY)/release/meridian" "$(TARGET_DIRECTORY)/meridian-tested"; \
 	export MERIDIAN_BIN="$(abspath $(TARGET_DIRECTORY))/meridian-tested"; \
@@ -217,17 +222,24 @@ backup-test: export BACKUP_KEYS = $(KEYS)
 backup-test: build ## backs KEYS keys up from five nodes under load, and restores them into one and three
 	$(SUITE) cluster -- --nocapture backup::
 
-# WEED=file names a ready binary of SeaweedFS.
+# WEED=file names a ready binary of SeaweedFS, and AGE=file one of age, with age-keygen beside it.
 SEAWEED_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/seaweedfs
 WEED ?= $(SEAWEED_DIRECTORY)/bin/weed
+AGE_DIRECTORY = $(abspath $(TARGET_DIRECTORY))/age
+AGE ?= $(AGE_DIRECTORY)/bin/age
 .PHONY: s3-test
 s3-test: export WEED := $(WEED)
-s3-test: $(WEED) build ## backs up to SeaweedFS on this machine, and restores from it
+s3-test: export AGE := $(AGE)
+s3-test: $(WEED) $(AGE) build ## backs up to SeaweedFS on this machine, and restores from it
 	$(SUITE) s3
 
 $(SEAWEED_DIRECTORY)/bin/weed:
 	@command -v micromamba >/dev/null || { echo "The test needs SeaweedFS: install micromamba, or name its binary with WEED=file" >&2; exit 1; }
 	micromamba create --yes --quiet --prefix "$(SEAWEED_DIRECTORY)" --channel conda-forge seaweedfs=4.18
+
+$(AGE_DIRECTORY)/bin/age:
+	@command -v micromamba >/dev/null || { echo "The test needs age: install micromamba, or name its binary with AGE=file" >&2; exit 1; }
+	micromamba create --yes --quiet --prefix "$(AGE_DIRECTORY)" --override-channels --channel conda-forge age=1.3
 
 .PHONY: lag
 lag: build ## measures replication over lossy and narrow links in 5 minutes

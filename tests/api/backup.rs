@@ -1,6 +1,8 @@
 //! `meridian backup` and `meridian restore` between single nodes.
 
+mod chains;
 mod clocks;
+mod runbook;
 mod series;
 
 use crate::transfer::{RECORDS, framed, import, summary};

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod backup;
+mod chain;
 mod chaos;
 mod conditions;
 mod containers;

@@ -273,6 +273,15 @@ fn a_backup_names_its_placement_and_a_restore_needs_it() -> Result<()> {
         run(inside, &format!("backup --to series --keep 1 {option}")).run()?;
     }
     assert_eq!(fs::read_dir(scratch.path().join("series"))?.count(), 2, "each series keeps its own");
+    for value in ["first", "second"] {
+        cluster.request(0, "PUT", "/v1/kv/users@eu/new", value)?;
+        for option in ["--placement eu", "--without-placements"] {
+            run(inside, &format!("backup --to chains --full-every 1h {option}")).run()?;
+        }
+    }
+    run(inside, "restore --from chains --at now --bucket users@eu --prefix new --into copy@eu").run()?;
+    assert_eq!(inside.get("/v1/kv/copy@eu/new")?.text(), "second");
+    cluster.request(0, "DELETE", "/v1/kv/users@eu/new", "")?;
     inside.wait_for("/metrics", "series@eu");
 
     let new = NodeProcess::start(&scratch.path().join("restored"), &["--region=fr"])?;

@@ -104,7 +104,8 @@ fn timed_a_subscriber_that_comes_as_its_node_stops_following_the_homes_stays_ope
         }
         expect(&mut writer, "SET k v");
     };
-    // The node stops two seconds after its last look that found a subscriber, and looks every 100 ms.
+    // The node stops two seconds after its last look that found a subscriber, and looks every 100
+    // ms.
     for absence_ms in [1_900, 1_940, 1_980, 0] {
         let mut subscriber = cluster.nodes[0].redis_client();
         expect(&mut subscriber, "PSUBSCRIBE __keyspace@0__:k");

@@ -3,10 +3,13 @@
 
 mod faults;
 mod proxy;
+#[path = "../api/backup/runbook.rs"]
+mod runbook;
 
 use meridian_harness::{NodeProcess, Process, Program, Scratch, Signal, ports, wait_until};
 use serde_json::{Value, json};
 use std::fs;
+use std::path::Path;
 
 /// A server with the bucket `backups`. It ends when this is dropped.
 struct Seaweed {
@@ -50,7 +53,11 @@ impl Seaweed {
 
     /// Returns the binary with these arguments and a secret key.
     fn cli(&self, secret: &str, words: &[&str]) -> Program {
-        let cli = Program::meridian().args(words).env_clear().env("AWS_ENDPOINT_URL", &self.endpoint);
+        self.with_access(secret, Program::meridian().args(words))
+    }
+
+    fn with_access(&self, secret: &str, program: Program) -> Program {
+        let cli = program.env_clear().env("AWS_ENDPOINT_URL", &self.endpoint);
         cli.env("AWS_ACCESS_KEY_ID", "dummy-id").env("AWS_SECRET_ACCESS_KEY", secret)
     }
 }
@@ -120,4 +127,60 @@ fn a_schedule_keeps_its_newest_compressed_backups_in_s3() {
     let from = newest["folder"].as_str().unwrap();
     cli(&["restore", "--from", from, "--bucket=b", "--into=c", &endpoint]).run().unwrap();
     assert_eq!(node.get("/v1/kv/c/k").unwrap().text(), "v");
+}
+
+#[test]
+fn the_runbook_undoes_a_delete_from_s3() {
+    let scratch = Scratch::new("s3-runbook");
+    let s3 = Seaweed::start(&scratch);
+    runbook::undo_a_delete(&scratch, "s3://backups/chains", |command| {
+        s3.with_access("dummy-secret", command)
+    });
+}
+
+#[test]
+fn an_encrypted_chain_names_the_key_of_s3_and_age_opens_its_files() {
+    let scratch = Scratch::new("s3-keys");
+    let s3 = Seaweed::start(&scratch);
+    let node = NodeProcess::start(scratch.path(), &["--shards=2"]).unwrap();
+    let age = |name| {
+        Program::new(Path::new(&std::env::var_os("AGE").expect("use `make s3-test`")).with_file_name(name))
+    };
+    age("age-keygen").words("-o key").current_dir(scratch.path()).run().unwrap();
+    let cli = |line: &str| {
+        s3.cli("dummy-secret", &[])
+            .words(line)
+            .words("--key-file=key")
+            .env("MERIDIAN_ENDPOINTS", node.url())
+            .current_dir(scratch.path())
+    };
+    // The second increment needs several pieces.
+    for value in ["a".into(), "b".into(), "c".repeat(6 << 20)] {
+        assert_eq!(node.request("PUT", "/v1/kv/b/k", &[], String::as_bytes(&value)).unwrap().status, 204);
+        cli("backup --to=s3://backups/all --full-every=1h").run().unwrap();
+        cli("backup --to=local --full-every=1h").run().unwrap();
+    }
+    cli("restore --from=s3://backups/all --at=now --bucket=b --into=c").run().unwrap();
+    assert_eq!(node.get("/v1/kv/c/k").unwrap().text().len(), 6 << 20);
+    let script = r#"exec "$0" -d -i key local/*/increment-000001-*"#;
+    let opened = Program::new("sh")
+        .args(["-c", script])
+        .arg(age("age").path())
+        .current_dir(scratch.path())
+        .run()
+        .unwrap();
+    assert!(opened.contains(r#"{"key":"k","type":"register","value":"b""#), "{opened}");
+
+    // This server has no keys, so the proxy answers for it.
+    let url = proxy::start(&s3.endpoint, |head| match head.split(' ').next() {
+        Some("put") if head.contains("x-amz-server-side-encryption-aws-kms-key-id: alias/shop\r") => {
+            proxy::Fate::Refuse(400, "KMS.NotFoundException")
+        }
+        _ => proxy::Fate::Pass,
+    });
+    let error = cli("backup --to=s3://backups/all --full-every=1h --s3-kms-key=alias/shop")
+        .env("AWS_ENDPOINT_URL", url)
+        .fails()
+        .unwrap();
+    assert!(error.contains("S3 answers KMS.NotFoundException"), "{error}");
 }

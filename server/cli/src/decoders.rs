@@ -26,6 +26,7 @@ pub fn all() -> Vec<Decoder> {
         decoder("import-export", import::export, import::exports, 16 << 10),
         decoder("import-records", import::records, import::files, 16 << 10),
         decoder("backup-part", backup::part, backup::parts, 1024),
+        decoder("backup-increment", backup::increment, backup::increments, 1024),
         decoder("backup-manifest", backup::manifest, backup::manifests, 256),
         // The memory for a string, up to 32 MiB, is allocated before it arrives.
         decoder("source-reply", live::reply, live::replies, 4 << 20),

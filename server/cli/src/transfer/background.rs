@@ -4,9 +4,13 @@ use crate::CliError;
 use crate::signals::until_signal;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use std::thread;
+use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+
+/// Time between two lines about the progress, where there is no terminal.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A task on the thread for requests.
 pub(super) type Spawned<T> = JoinHandle<Result<T, CliError>>;
@@ -58,4 +62,22 @@ pub(super) fn progress(verb: &'static str, total: Option<u64>) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the template is well formed");
     let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
     bar.with_style(style).with_message(verb).with_finish(ProgressFinish::AndClear)
+}
+
+/// Lets a display that has no terminal print a line now and then, as for the log of a job.
+pub(super) fn logged(bar: ProgressBar) -> ProgressBar {
+    let shown = bar.downgrade();
+    let log = move || {
+        loop {
+            thread::park_timeout(LOG_INTERVAL);
+            let Some(bar) = shown.upgrade() else { return };
+            let total = bar.length().map(|total| format!(" of {total}")).unwrap_or_default();
+            eprintln!("meridian: {} {}{total} records", bar.message(), bar.position());
+        }
+    };
+    if bar.is_hidden() {
+        // The command's own thread may read files for minutes without a pause.
+        thread::spawn(log);
+    }
+    bar
 }

@@ -12,6 +12,7 @@ use super::restoring::LastIds;
 use super::send::{BatchSender, DELETE, Load, LoadOperation, LoadStage};
 use crate::CliError;
 use crate::line::raw;
+use crate::terminal::escape_bytes;
 use meridian_api::header;
 use meridian_api::kv::{key_path, key64, policy_path, with_parameter};
 use meridian_api::name::to_text;
@@ -67,6 +68,8 @@ pub(super) struct KeyWriter {
     /// The operations on a document that will share one write, and their number of fields. A node
     /// syncs between separate writes whose paths have numbers.
     places: (String, usize),
+    /// The last keys whose operations did not fit into one load. Earlier ones are complete.
+    divided: Vec<String>,
 }
 
 impl KeyWriter {
@@ -92,6 +95,7 @@ impl KeyWriter {
             context: None,
             last_ids: LastIds::default(),
             places: Default::default(),
+            divided: Vec::new(),
         };
         writer.begin_bucket(bucket).await.map(|()| writer)
     }
@@ -156,6 +160,11 @@ impl KeyWriter {
             self.add(LoadStage::Finish, record, r#""op":"persist""#, 1).await?;
         }
         Ok(())
+    }
+
+    /// Returns the keys that may be incomplete if the writer stops now.
+    pub(super) fn divided_keys(&self) -> &[String] {
+        &self.divided
     }
 
     /// Sends what is queued, and waits for all answers.
@@ -313,7 +322,7 @@ impl KeyWriter {
             request = request.header(header::CONTEXT, context);
         }
         let request = request.header("content-type", content_type).body(bytes.to_vec()).repeatable(false);
-        self.make_room(1, bytes.len()).await?;
+        self.make_room(record, 1, bytes.len()).await?;
         self.load.puts.push((self.queued(record, ""), request));
         // Siblings are read in the order in which they were written.
         if self.context.is_some() { self.finish().await } else { Ok(()) }
@@ -373,7 +382,7 @@ impl KeyWriter {
         size: usize,
     ) -> Result<(), CliError> {
         let operation = self.queued(record, fields);
-        self.make_room(size, operation.name.len() + fields.len() + 200).await?;
+        self.make_room(record, size, operation.name.len() + fields.len() + 200).await?;
         self.load.stages[stage as usize].push(operation);
         Ok(())
     }
@@ -392,17 +401,29 @@ impl KeyWriter {
     }
 
     /// Counts an operation, in a new load if this one is full.
-    async fn make_room(&mut self, size: usize, bytes: usize) -> Result<(), CliError> {
+    async fn make_room(&mut self, record: &Record, size: usize, bytes: usize) -> Result<(), CliError> {
         if self.load.size + size > LOAD_MAX.0 || self.load.bytes + bytes > LOAD_MAX.1 {
             self.flush().await?;
         }
         if self.load.size == 0 {
             self.load_waits = self.is_key_open;
+            if self.is_key_open {
+                self.note_divided(record);
+            }
         }
         self.is_key_open = true;
         self.load.size += size;
         self.load.bytes += bytes;
         Ok(())
+    }
+
+    fn note_divided(&mut self, record: &Record) {
+        let name = format!("{}/{}", self.sender.bucket.as_str(), escape_bytes(record.key.as_bytes()));
+        if self.divided.last() != Some(&name) {
+            // The load that goes on with a key waits for all before it.
+            self.divided.drain(..self.divided.len().saturating_sub(1));
+            self.divided.push(name);
+        }
     }
 
     async fn flush(&mut self) -> Result<(), CliError> {

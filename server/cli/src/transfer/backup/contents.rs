@@ -19,8 +19,8 @@ pub(super) struct BackupContents {
     /// True if the buckets `redis-N` are databases of Redis.
     pub(super) has_databases: bool,
     pub(super) bytes: u64,
-    /// The files with values that no write can create.
-    pub(super) files_with_conflicts: BTreeSet<String>,
+    /// The parts with values that no write can create.
+    pub(super) parts_with_conflicts: BTreeSet<String>,
     /// The bucket of the last record, its key, and the layers of that key.
     last: Option<(Bucket, Option<Key>, Layers)>,
 }
@@ -64,7 +64,7 @@ impl SavedBucket {
 
 impl BackupContents {
     /// Counts the next item of a part. The sums must be of this part alone.
-    pub(super) fn count(&mut self, file: &str, item: PartItem) {
+    pub(super) fn count(&mut self, part: &str, file: &str, item: PartItem) {
         let last = self
             .last
             .as_mut()
@@ -90,12 +90,13 @@ impl BackupContents {
                         record.line
                     )
                 });
-                self.files_with_conflicts.insert(file.into());
+                self.parts_with_conflicts.insert(part.into());
             }
             (PartItem::Record(_) | PartItem::Unwritable(_), None) => unreachable!("a key follows its bucket"),
             (PartItem::Policy(bucket, policy), _) => {
                 self.buckets.entry(bucket).or_default().policy = Some(policy);
             }
+            (PartItem::Deleted(_), _) => {}
             (PartItem::Redis, _) => self.has_databases = true,
             (PartItem::Token(token), _) => self.tokens.push(token),
             (PartItem::Revision(revision), _) => self.revision = Some(revision),
@@ -118,7 +119,7 @@ impl BackupContents {
             saved.longest = saved.longest.take().max(more.longest);
             saved.strong_bytes += more.strong_bytes;
         }
-        self.files_with_conflicts.extend(part.files_with_conflicts);
+        self.parts_with_conflicts.extend(part.parts_with_conflicts);
         self.tokens.extend(part.tokens);
         self.revision = self.revision.or(part.revision);
         self.has_databases |= part.has_databases;

@@ -1,20 +1,20 @@
 //! The keys of a restore: passes the records of a verified backup to the writer of imports.
 
 use super::contents::SavedBucket;
+use super::merge::MergedItem;
+use super::outcome::RestoreSummary;
 use super::part::PartItem;
+use super::presence::PresenceQueue;
 use super::verify::VerifiedBackup;
 use crate::CliError;
-use crate::transfer::background::progress;
+use crate::transfer::background::{logged, progress};
 use crate::transfer::conflicts::Layers;
 use crate::transfer::format::Record;
-use crate::transfer::limits::NodeLimits;
 use crate::transfer::writer::KeyWriter;
 use indicatif::ProgressBar;
 use meridian_client::Client;
 use meridian_core::base::name::{Bucket, Key};
-use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// The buckets to restore, by their names in the backup.
 pub(super) type Targets = BTreeMap<Bucket, BucketTarget>;
@@ -28,62 +28,58 @@ pub(super) struct BucketTarget {
     pub(super) live: BTreeSet<Key>,
 }
 
-/// The numbers of what was restored and left out.
-#[derive(Default, Serialize)]
-pub(super) struct RestoreSummary {
-    pub(super) restored: u64,
-    pub(super) policies: u64,
-    pub(super) tokens: u64,
-    /// The revision after which the strong keys go on.
-    pub(super) revision: Option<u64>,
-    pub(super) skipped_expired: u64,
-    pub(super) skipped_leased: u64,
-    pub(super) skipped_conflicts: u64,
-    pub(super) skipped_tokens: u64,
-    pub(super) kept_live: u64,
-    /// The number of keys in each side bucket.
-    pub(super) conflict_buckets: BTreeMap<String, u64>,
-}
-
-/// The state between two items of a file.
+/// The state between two items of a backup.
 struct Filling<'a> {
     backup: &'a VerifiedBackup,
     targets: &'a Targets,
-    writer: KeyWriter,
+    /// The writer; `None` in a dry run.
+    writer: Option<&'a mut KeyWriter>,
+    client: &'a Client,
     bar: ProgressBar,
-    summary: RestoreSummary,
+    summary: &'a mut RestoreSummary,
+    /// The present file, and the target of its last bucket.
+    file: String,
+    arriving: Option<&'a Bucket>,
+    presence: PresenceQueue,
     /// The layer that goes to its side bucket in this pass; `None` in the first pass.
     layer: Option<usize>,
     layers: Layers,
     /// The present bucket, if this pass writes keys of it.
     wanted: Option<(&'a SavedBucket, &'a BucketTarget)>,
-    /// The last record, which waits for the next one, and true if it begins its key.
-    held: Option<(Record, bool)>,
+    /// The last record, which waits for the next one.
+    held: Option<HeldRecord>,
     /// True if the present key is written.
     is_written: bool,
 }
 
-/// Writes the keys of some buckets.
+struct HeldRecord {
+    record: Record,
+    begins_key: bool,
+    /// True if the cluster is known to have the key.
+    exists: bool,
+}
+
+/// Writes the keys of some buckets, and counts them. If `summary` counts the keys that exist, those
+/// are left alone.
 pub(super) async fn fill(
     backup: &VerifiedBackup,
     targets: &Targets,
-    client: Client,
-    timeout: Duration,
-    limits: &NodeLimits,
-) -> Result<RestoreSummary, CliError> {
-    let Some(first) = targets.values().next() else { return Ok(RestoreSummary::default()) };
+    client: &Client,
+    writer: Option<&mut KeyWriter>,
+    summary: &mut RestoreSummary,
+) -> Result<(), CliError> {
+    summary.kept_live = targets.values().map(|target| target.live.len() as u64).sum();
+    let records = targets.keys().map(|bucket| backup.contents.buckets[bucket].records).sum();
     let mut filling = Filling {
         backup,
         targets,
-        writer: KeyWriter::open(client, first.bucket.clone(), timeout, true, limits).await?,
-        bar: progress(
-            "restored",
-            Some(targets.keys().map(|bucket| backup.contents.buckets[bucket].records).sum()),
-        ),
-        summary: RestoreSummary {
-            kept_live: targets.values().map(|target| target.live.len() as u64).sum(),
-            ..RestoreSummary::default()
-        },
+        bar: logged(progress(if writer.is_some() { "restored" } else { "compared" }, Some(records))),
+        writer,
+        client,
+        summary,
+        file: String::new(),
+        arriving: None,
+        presence: PresenceQueue::default(),
         layer: None,
         layers: Layers::default(),
         wanted: None,
@@ -93,20 +89,49 @@ pub(super) async fn fill(
     let layers = targets.values().map(|target| target.sides.len()).max().unwrap_or(0);
     for layer in [None].into_iter().chain((0..layers).map(Some)) {
         filling.layer = layer;
-        let is_needed =
-            |file: &String| layer.is_none() || backup.contents.files_with_conflicts.contains(file);
-        for file in backup.files().into_iter().filter(is_needed) {
-            filling.writer.begin_file(&file).await?;
-            let take = async |item| filling.take(item).await.map_err(|error| error.to_string());
-            backup.read_file(&file, take).await.map_err(CliError::Failed)?;
-            filling.advance(None).await?;
-        }
+        let parts = layer.map(|_| &backup.contents.parts_with_conflicts);
+        let take = async |next: MergedItem<'_>| filling.arrive(next).await.map_err(|error| error.to_string());
+        backup.read_items(parts, take).await.map_err(CliError::Failed)?;
+        filling.end_file().await?;
     }
-    filling.writer.finish().await.map(|()| filling.summary)
+    if let Some(writer) = filling.writer { writer.finish().await } else { Ok(()) }
 }
 
 impl Filling<'_> {
-    async fn take(&mut self, item: PartItem) -> Result<(), CliError> {
+    async fn arrive(&mut self, MergedItem { file, item, bytes, .. }: MergedItem<'_>) -> Result<(), CliError> {
+        if file != self.file {
+            self.end_file().await?;
+            self.file = file.into();
+            if let Some(writer) = &mut self.writer {
+                writer.begin_file(file).await?;
+            }
+        }
+        let asks = self.summary.skipped_existing.is_some() || self.summary.dry_run.is_some();
+        if !asks || self.layer.is_some() {
+            return self.take(item, false).await;
+        } else if let PartItem::Bucket(bucket) = &item {
+            self.arriving = self.targets.get(bucket).map(|target| &target.bucket);
+        }
+        if self.presence.push(item, bytes, self.arriving) { self.take_waiting().await } else { Ok(()) }
+    }
+
+    async fn end_file(&mut self) -> Result<(), CliError> {
+        self.take_waiting().await?;
+        self.advance(None).await
+    }
+
+    async fn take_waiting(&mut self) -> Result<(), CliError> {
+        for (item, exists) in self.presence.take(self.client).await? {
+            self.take(item, exists).await?;
+        }
+        // Keys that wait for a full load could be written long after they were missing.
+        match &mut self.writer {
+            Some(writer) => writer.begin_file(&self.file).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn take(&mut self, item: PartItem, exists: bool) -> Result<(), CliError> {
         let (record, is_writable) = match item {
             PartItem::Bucket(bucket) => return self.begin_bucket(&bucket).await,
             PartItem::Record(record) => (record, true),
@@ -122,7 +147,7 @@ impl Filling<'_> {
                 is_writable && !target.live.contains(&record.key)
             }
         };
-        if is_wanted { self.advance(Some(record)).await } else { Ok(()) }
+        if is_wanted { self.advance(Some((record, exists))).await } else { Ok(()) }
     }
 
     async fn begin_bucket(&mut self, bucket: &Bucket) -> Result<(), CliError> {
@@ -133,60 +158,46 @@ impl Filling<'_> {
             return Ok(());
         };
         self.wanted = Some((&self.backup.contents.buckets[bucket], target));
-        self.writer.begin_bucket(name.clone()).await
+        if let Some(writer) = &mut self.writer { writer.begin_bucket(name.clone()).await } else { Ok(()) }
     }
 
     /// Writes the record that waits, and holds the next one.
-    async fn advance(&mut self, next: Option<Record>) -> Result<(), CliError> {
+    async fn advance(&mut self, next: Option<(Record, bool)>) -> Result<(), CliError> {
         let mut next_begins_key = true;
-        if let Some((record, begins_key)) = self.held.take() {
+        if let Some(HeldRecord { record, begins_key, exists }) = self.held.take() {
             if begins_key {
-                let side = self.wanted.zip(self.layer).map(|((_, target), layer)| &target.sides[layer]);
-                self.is_written = self.summary.count(&record, side);
+                self.is_written = self.count(&record, exists);
             }
-            let more = next.as_ref().filter(|next| next.key == record.key);
+            let more = next.as_ref().map(|(next, _)| next).filter(|next| next.key == record.key);
             next_begins_key = more.is_none();
-            if self.is_written {
-                self.writer.write(&record, begins_key, more).await?;
+            if let Some(writer) = self.writer.as_mut().filter(|_| self.is_written) {
+                writer.write(&record, begins_key, more).await?;
             }
         }
-        self.held = next.map(|next| (next, next_begins_key));
+        self.held = next.map(|(record, exists)| HeldRecord { record, begins_key: next_begins_key, exists });
         Ok(())
     }
-}
 
-impl RestoreSummary {
     /// Counts the key that begins with this record. Returns true if it is to be written.
-    fn count(&mut self, record: &Record, side: Option<&Bucket>) -> bool {
-        let has_expired = record.has_expired();
-        if let Some(side) = side {
-            *self.conflict_buckets.entry(side.as_str().into()).or_default() += u64::from(!has_expired);
+    fn count(&mut self, record: &Record, exists: bool) -> bool {
+        let (has_expired, summary) = (record.has_expired(), &mut *self.summary);
+        let (_, target) = self.wanted.expect("only the records of a wanted bucket are held");
+        if let Some(side) = self.layer.map(|layer| &target.sides[layer]) {
+            *summary.conflict_buckets.entry(side.as_str().into()).or_default() += u64::from(!has_expired);
             return !has_expired;
         }
-        self.skipped_expired += u64::from(has_expired);
-        self.skipped_leased += u64::from(record.is_leased);
-        let is_written = !has_expired && !record.is_leased;
-        self.restored += u64::from(is_written);
-        is_written
-    }
-
-    pub(super) fn text(&self) -> String {
-        let RestoreSummary { restored, policies, tokens, .. } = self;
-        let skipped = [
-            (self.skipped_expired, "keys that have expired since"),
-            (self.skipped_leased, "keys with a lease, such as locks"),
-            (self.skipped_conflicts, "values that no write can create"),
-            (self.kept_live, "keys that still have values which no write can create"),
-            (self.skipped_tokens, "access tokens (see --with-tokens)"),
-        ];
-        let skipped = skipped.iter().filter(|(count, _)| *count > 0);
-        let mut lines: String = skipped.map(|(count, what)| format!("\nskipped {what}: {count}")).collect();
-        lines.extend(
-            self.conflict_buckets
-                .iter()
-                .map(|(name, keys)| format!("\nkeys with conflicts in {name}: {keys}")),
-        );
-        lines.extend(self.revision.map(|revision| format!("\nfencing tokens go on above {revision}")));
-        format!("restored keys: {restored}, policies: {policies}, tokens: {tokens}{lines}")
+        summary.skipped_expired += u64::from(has_expired);
+        summary.skipped_leased += u64::from(record.is_leased);
+        match &mut summary.skipped_existing {
+            _ if has_expired || record.is_leased => false,
+            Some(skipped) if exists => {
+                *skipped += 1;
+                false
+            }
+            _ => {
+                summary.count(&target.bucket, &record.key, exists);
+                true
+            }
+        }
     }
 }

@@ -2,6 +2,8 @@
 //! which make it complete.
 
 use super::contents::{BackupContents, unwritable};
+use super::files::{COMPRESSED, ENCRYPTED};
+use super::moment;
 use super::part::checksum;
 use super::place::{BackupPlace, is_missing, reason};
 use crate::table::{Cell, Column, TextTable};
@@ -12,28 +14,36 @@ use meridian_api::placements::NO_PLACEMENT;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use time::{Date, UtcDateTime};
+use std::ops::Not;
+use time::UtcDateTime;
 
 pub(super) const MANIFEST: &str = "backup.json";
 /// The checksums, in the format of `sha256sum`.
 pub(super) const CHECKSUMS: &str = "SHA256SUMS";
+/// The same in an encrypted file.
+pub(super) const SEAL: &str = "SHA256SUMS.age";
 /// Version of the format, without and with compression.
 const PLAIN_FORMAT: u64 = 1;
 const COMPRESSED_FORMAT: u64 = 2;
+/// Version of a chain or an encrypted backup. Earlier releases would restore a chain without its
+/// increments.
+pub(super) const EXTENDED_FORMAT: u64 = 3;
+
+/// The end of the error for a folder without a manifest.
+pub(super) const NO_BACKUP: &str = "this is no backup";
 
 /// The checksum of each file, by its name.
 pub(super) type Checksums = BTreeMap<String, String>;
 
 /// The content of [`MANIFEST`].
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Manifest {
     meridian_backup: u64,
     /// The version of the command.
     written_by: String,
     /// A random text, by which a backup knows its own manifest.
     #[serde(default)]
-    id: String,
+    pub(super) id: String,
     /// The time at which the backup began, in UTC.
     pub(super) began: String,
     /// The level at which the parts were read.
@@ -45,6 +55,15 @@ pub(super) struct Manifest {
     /// The placement that was saved, or `none` for all other data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) placement: Option<String>,
+    /// True if the parts are compressed, in the extended format.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    compressed: bool,
+    /// The fingerprint of the keys, if the files are encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// If increments may follow in the same folder: the founding of the cluster that they are of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) chain: Option<String>,
 }
 
 impl Manifest {
@@ -53,18 +72,45 @@ impl Manifest {
         parts: Vec<String>,
         is_compressed: bool,
     ) -> Result<Manifest, CliError> {
-        let now = UtcDateTime::now();
-        let began = format!("{}T{:02}:{:02}:{:02}Z", now.date(), now.hour(), now.minute(), now.second());
         Ok(Manifest {
             id: random_text()?,
             meridian_backup: if is_compressed { COMPRESSED_FORMAT } else { PLAIN_FORMAT },
             written_by: env!("CARGO_PKG_VERSION").into(),
-            began,
+            began: moment::format(UtcDateTime::now()),
             consistency,
             parts,
             series: None,
             placement: None,
+            compressed: false,
+            key: None,
+            chain: None,
         })
+    }
+
+    /// Makes the backup an encrypted one, or the beginning of a chain. Any other keeps a format
+    /// that earlier releases can restore.
+    pub(super) fn extend(&mut self, key: Option<String>, chain: Option<String>) {
+        if key.is_some() || chain.is_some() {
+            (self.compressed, self.key, self.chain) = (self.is_compressed(), key, chain);
+            self.meridian_backup = EXTENDED_FORMAT;
+        }
+    }
+
+    /// True if both backups are of the same data of the same cluster, as far as they tell.
+    pub(super) fn has_source_of(&self, other: &Manifest) -> bool {
+        let foundings = self.chain.as_ref().zip(other.chain.as_ref());
+        self.series == other.series && foundings.is_none_or(|(own, other)| own == other)
+    }
+
+    /// True if this begins a chain, and a later backup has the same source, parts and form.
+    pub(super) fn is_continued_by(&self, next: &Manifest) -> bool {
+        self.chain.is_some()
+            && self.has_source_of(next)
+            && (&self.parts, self.compressed, &self.key) == (&next.parts, next.compressed, &next.key)
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.key.is_some()
     }
 
     /// Returns the words that follow the level if the backup is of a part of its cluster.
@@ -78,27 +124,18 @@ impl Manifest {
 
     /// True if the files with parts are compressed.
     pub(super) fn is_compressed(&self) -> bool {
-        self.meridian_backup == COMPRESSED_FORMAT
+        self.meridian_backup == COMPRESSED_FORMAT || self.compressed
     }
 
     /// Returns the name of the file with a part.
     pub(super) fn file_of(&self, part: &str) -> String {
-        format!("{part}.jsonl{}", if self.is_compressed() { ".zst" } else { "" })
+        let compressed = if self.is_compressed() { COMPRESSED } else { "" };
+        format!("{part}.jsonl{compressed}{}", if self.is_encrypted() { ENCRYPTED } else { "" })
     }
 
     /// Returns the name that the folder has in a series. Some file systems take no colon.
     pub(super) fn folder(&self) -> String {
         self.began.replace(':', "-")
-    }
-
-    /// Returns the time since the backup began; `None` if the time is invalid or lies ahead.
-    pub(super) fn age(&self) -> Option<Duration> {
-        let numbers =
-            self.began.trim_end_matches('Z').split(['-', 'T', ':']).map(|number| number.parse().ok());
-        let [year, rest @ ..]: [u16; 6] = numbers.collect::<Option<Vec<_>>>()?.try_into().ok()?;
-        let [month, day, hour, minute, second] = rest.map(|number| number as u8);
-        let date = Date::from_calendar_date(year.into(), month.try_into().ok()?, day).ok()?;
-        (UtcDateTime::now() - date.with_hms(hour, minute, second).ok()?.as_utc()).try_into().ok()
     }
 
     /// Reads the manifest and the checksums of a complete backup.
@@ -110,7 +147,7 @@ impl Manifest {
             Err(error) => Err(format!("cannot read {name}: {}", reason(&error))),
         };
         place.check()?;
-        let bytes = read(MANIFEST, "this is no backup").await?;
+        let bytes = read(MANIFEST, NO_BACKUP).await?;
         let sums = read(CHECKSUMS, "the backup is incomplete").await?;
         let sums =
             parse_checksums(&String::from_utf8_lossy(&sums)).ok_or(format!("{CHECKSUMS} is damaged"))?;
@@ -123,7 +160,7 @@ impl Manifest {
         let invalid = |error| format!("{MANIFEST} is invalid: {error}");
         let format =
             serde_json::from_slice::<serde_json::Value>(bytes).map_err(invalid)?["meridian_backup"].clone();
-        if format.as_u64().is_some_and(|format| ![PLAIN_FORMAT, COMPRESSED_FORMAT].contains(&format)) {
+        if format.as_u64().is_some_and(|format| !(PLAIN_FORMAT..=EXTENDED_FORMAT).contains(&format)) {
             return Err(format!("{MANIFEST} has the format {format}: use a newer `meridian`"));
         }
         let manifest: Manifest = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -139,10 +176,11 @@ impl Manifest {
         !self.parts.is_empty() && self.parts.iter().all(is_name)
     }
 
-    /// Prints what a backup contains.
+    /// Prints what a backup contains. `last` is the number and the time of its last increment.
     pub(super) fn print(
         &self,
         contents: &BackupContents,
+        last: Option<(u64, &str)>,
         format: Format,
         environment: &mut Environment<'_>,
     ) -> Result<(), CliError> {
@@ -156,18 +194,30 @@ impl Manifest {
         let counts = buckets.iter().map(|(bucket, saved)| (bucket.as_str(), saved.keys));
         let tokens = tokens.len();
         let text = match format {
-            Format::Json => json!({
-                "began": began, "consistency": consistency, "keys": keys, "bytes": bytes, "policies": policies,
-                "tokens": tokens, "revision": revision, "buckets": counts.collect::<BTreeMap<_, _>>(),
-                "placement": self.placement,
-            })
-            .to_string(),
+            Format::Json => {
+                let mut shown = json!({
+                    "began": began, "consistency": consistency, "keys": keys, "bytes": bytes, "policies": policies,
+                    "tokens": tokens, "revision": revision, "buckets": counts.collect::<BTreeMap<_, _>>(),
+                    "placement": self.placement,
+                });
+                if let Some((number, time)) = last {
+                    (shown["increments"], shown["until"]) = (number.into(), time.into());
+                }
+                shown.to_string()
+            }
             Format::Text(terminal) => {
                 let rows = counts.map(|(bucket, keys)| vec![Cell::new(bucket), Cell::new(&keys.to_string())]);
-                let table = TextTable::new(terminal, vec![Column::left("BUCKET"), Column::right("KEYS")]).lines(rows.collect());
+                let table = TextTable::new(terminal, vec![Column::left("BUCKET"), Column::right("KEYS")])
+                    .lines(rows.collect());
                 let size = *bytes as f64 / 1e6;
                 let sums = format!("{size:.1} MB, keys: {keys}, policies: {policies}, tokens: {tokens}");
-                table + &escape_line(&format!("complete backup of {began} at the level {consistency}{}: {sums}", self.scope()))
+                let until =
+                    last.map(|(number, time)| format!(", with increments up to number {number} of {time}"));
+                let scope = self.scope() + &until.unwrap_or_default();
+                table
+                    + &escape_line(&format!(
+                        "complete backup of {began} at the level {consistency}{scope}: {sums}"
+                    ))
             }
         };
         environment.write(text + "\n").map(drop)

@@ -2,11 +2,10 @@
 
 use crate::line::ExportLine;
 use crate::transfer::format::{RECORD_BYTES_MAX, Record, RecordValue, in_batch};
-use meridian_core::base::name::Bucket;
+use meridian_core::base::name::{Bucket, Key};
 use meridian_core::causal::cell::Type;
 use ring::digest::{Context, SHA256};
 use serde_json::value::RawValue;
-use std::ops::Range;
 
 /// The content of a line.
 pub(super) enum PartItem {
@@ -14,6 +13,8 @@ pub(super) enum PartItem {
     Bucket(Bucket),
     Record(Record),
     Unwritable(Box<UnwritableValue>),
+    /// A key that has been deleted since the earlier increment.
+    Deleted(Key),
     Policy(Bucket, Box<RawValue>),
     Token(Box<RawValue>),
     /// The mark of a cluster that serves Redis.
@@ -31,29 +32,65 @@ pub(super) struct UnwritableValue {
     pub(super) cause: String,
 }
 
-/// The state of reading one part.
+/// The state of reading a file with one part.
+#[derive(Default)]
 pub(super) struct PartParser {
+    lines: LineSplitter,
+    part: PartLines,
+}
+
+/// The bytes that have arrived, and are not yet taken as lines.
+#[derive(Default)]
+pub(super) struct LineSplitter {
     bytes: Vec<u8>,
     /// The beginning of the next line, and the position up to which it has no end.
     begin: usize,
     searched: usize,
-    lines: u64,
+    count: u64,
+}
+
+/// The lines of a part so far.
+#[derive(Default)]
+pub(super) struct PartLines {
+    count: u64,
     has_bucket: bool,
     is_complete: bool,
 }
 
-impl PartParser {
-    pub(super) fn new() -> PartParser {
-        PartParser {
-            bytes: Vec::new(),
-            begin: 0,
-            searched: 0,
-            lines: 0,
-            has_bucket: false,
-            is_complete: false,
+impl PartItem {
+    /// Returns the record of an item that has a value of a key.
+    pub(super) fn record(&self) -> Option<&Record> {
+        match self {
+            PartItem::Record(record) => Some(record),
+            PartItem::Unwritable(value) => Some(&value.record),
+            _ => None,
         }
     }
+}
 
+impl PartParser {
+    /// Takes the next bytes.
+    pub(super) fn push(&mut self, bytes: &[u8]) {
+        self.lines.push(bytes);
+    }
+
+    /// Returns the next item, and the bytes of its line; `None` if it needs more bytes.
+    pub(super) fn next_item(&mut self) -> Result<Option<(PartItem, usize)>, String> {
+        while let Some((number, line)) = self.lines.next_line()? {
+            if let Some(item) = self.part.parse(number, line)? {
+                return Ok(Some((item, line.len())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Checks that the part has ended with its last line.
+    pub(super) fn finish(&self) -> Result<(), String> {
+        self.lines.finish(self.part.is_complete)
+    }
+}
+
+impl LineSplitter {
     /// Takes the next bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.begin);
@@ -61,40 +98,55 @@ impl PartParser {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Returns the next item; `None` if it needs more bytes.
-    pub(super) fn next_item(&mut self) -> Result<Option<PartItem>, String> {
-        while let Some(length) = self.bytes[self.searched..].iter().position(|byte| *byte == b'\n') {
-            let end = self.searched + length;
-            let text = self.begin..end;
-            let parsed = serde_json::from_slice(&self.bytes[text.clone()]);
-            (self.begin, self.searched, self.lines) = (end + 1, end + 1, self.lines + 1);
-            let item = match parsed {
-                Ok(ExportLine { error: Some(cause), .. }) => return Err(cause),
-                Ok(line) => self.item(line, text),
-                Err(_) => Err("not a line of a backup".into()),
-            };
-            if let Some(item) = item.map_err(|cause| format!("line {}: {cause}", self.lines))? {
-                return Ok(Some(item));
-            }
-        }
-        self.searched = self.bytes.len();
-        let is_long = self.searched - self.begin > RECORD_BYTES_MAX;
-        if is_long { Err(format!("line {} is too long", self.lines + 1)) } else { Ok(None) }
+    /// Returns the number and the bytes of the next line, with its end; `None` if it needs more.
+    pub(super) fn next_line(&mut self) -> Result<Option<(u64, &[u8])>, String> {
+        let Some(length) = memchr::memchr(b'\n', &self.bytes[self.searched..]) else {
+            self.searched = self.bytes.len();
+            let is_long = self.searched - self.begin > RECORD_BYTES_MAX;
+            return if is_long { Err(format!("line {} is too long", self.count + 1)) } else { Ok(None) };
+        };
+        let line = self.begin..self.searched + length + 1;
+        (self.begin, self.searched, self.count) = (line.end, line.end, self.count + 1);
+        Ok(Some((self.count, &self.bytes[line])))
     }
 
-    /// Checks that the part has ended with its last line.
-    pub(super) fn finish(self) -> Result<(), String> {
-        if !self.is_complete || self.begin < self.bytes.len() {
-            return Err(format!("it breaks off after line {}", self.lines));
+    /// Checks that the last line has been seen, and that nothing follows it.
+    pub(super) fn finish(&self, has_last: bool) -> Result<(), String> {
+        if !has_last || self.begin < self.bytes.len() {
+            return Err(format!("it breaks off after line {}", self.count));
         }
         Ok(())
     }
+}
 
-    fn item(&mut self, line: ExportLine, text: Range<usize>) -> Result<Option<PartItem>, String> {
+impl PartLines {
+    /// Parses the next line, which has that number in its file. The last line has no item.
+    pub(super) fn parse(&mut self, number: u64, text: &[u8]) -> Result<Option<PartItem>, String> {
+        let text = &text[..text.len() - 1];
+        let item = match serde_json::from_slice(text) {
+            Ok(ExportLine { error: Some(cause), .. }) => return Err(cause),
+            Ok(line) => self.item(line, text, number),
+            Err(_) => Err("not a line of a backup".into()),
+        };
+        self.count += 1;
+        item.map_err(|cause| format!("line {number}: {cause}"))
+    }
+
+    /// Passes over the next line.
+    pub(super) fn skip(&mut self, text: &[u8]) {
+        self.is_complete = text.starts_with(br#"{"complete":"#);
+    }
+
+    /// True after the last line.
+    pub(super) fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
+    fn item(&mut self, line: ExportLine, text: &[u8], number: u64) -> Result<Option<PartItem>, String> {
         let bucket = |name: &str| Bucket::new(name).map_err(|error| error.to_string());
         Ok(Some(match line {
             _ if self.is_complete => return Err("it follows the last line".into()),
-            ExportLine { complete: Some(count), .. } if count == self.lines - 1 => {
+            ExportLine { complete: Some(count), .. } if count == self.count => {
                 self.is_complete = true;
                 return Ok(None);
             }
@@ -112,7 +164,10 @@ impl PartParser {
             ExportLine { token: Some(token), .. } => PartItem::Token(token),
             ExportLine { revision: Some(revision), .. } => PartItem::Revision(revision),
             _ if !self.has_bucket => return Err("the key has no bucket".into()),
-            line => key_item(line, &self.bytes[text], self.lines)?,
+            ExportLine { deleted: true, .. } => {
+                PartItem::Deleted(Key::new(&line.key_bytes()?).map_err(|error| error.to_string())?)
+            }
+            line => key_item(line, text, number)?,
         }))
     }
 }

@@ -1,5 +1,6 @@
 //! The folder of a backup: a directory, or a prefix in an S3 bucket.
 
+use super::key::BackupKey;
 use super::s3;
 use super::s3_folder::{S3File, S3Folder};
 use crate::CliError;
@@ -13,9 +14,14 @@ use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
+use std::rc::Rc;
+use tempfile::NamedTempFile;
 
 /// Number of bytes that are read at once.
 const READ_BYTES: u64 = 4 << 20;
+
+/// The beginning of the name of a file in a directory that has not appeared yet.
+pub(super) const HIDDEN: &str = ".tmp";
 
 const NOT_A_FOLDER: &str = "this is a file, and a backup is a folder";
 
@@ -23,6 +29,8 @@ const NOT_A_FOLDER: &str = "this is a file, and a backup is a folder";
 pub(super) struct BackupPlace {
     /// The folder as the user has named it.
     pub(super) name: String,
+    /// The key of `--key-file`.
+    pub(super) key: Option<Rc<BackupKey>>,
     folder: Folder,
 }
 
@@ -34,6 +42,8 @@ enum Folder {
 /// A file that is being written.
 pub(super) enum NewFile<'a> {
     Local(File),
+    /// A file in a directory that gets its path when it is finished.
+    Hidden(NamedTempFile, PathBuf),
     S3(S3File<'a>),
 }
 
@@ -67,12 +77,14 @@ impl BackupPlace {
         let path = one::<PathBuf>(matches, "PLACE").expect("it is required");
         let name = path.to_string_lossy().into_owned();
         let usage = |cause: String| CliError::Usage(escape_line(&format!("cannot use {name}: {cause}")));
+        let kms_key = one::<String>(matches, "s3-kms-key");
         let folder = match name.split_once(":/") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => {
                 let rest = rest.strip_prefix('/').unwrap_or_default();
                 let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
                 let prefix = ObjectPath::parse(prefix).map_err(|error| usage(error.to_string()))?;
-                let store = s3::connect(bucket, flag(matches, "instance-credentials")).map_err(usage)?;
+                let store =
+                    s3::connect(bucket, flag(matches, "instance-credentials"), kms_key).map_err(usage)?;
                 Folder::S3(S3Folder::new(store, prefix))
             }
             Some((scheme, rest)) if !scheme.contains('/') && rest.starts_with('/') => {
@@ -81,9 +93,20 @@ impl BackupPlace {
             _ if name == "-" => {
                 return Err(usage("a backup is a folder, and cannot go through a pipe".into()));
             }
+            _ if kms_key.is_some() => {
+                return Err(usage(
+                    "--s3-kms-key is for S3: encrypt a directory's files with --key-file".into(),
+                ));
+            }
             _ => Folder::Directory(path),
         };
-        Ok(BackupPlace { name, folder })
+        let read = |file: PathBuf| {
+            let unusable = |cause| format!("cannot use the key file {}: {cause}", file.display());
+            BackupKey::read(&file)
+                .map(Rc::new)
+                .map_err(|cause| CliError::Usage(escape_line(&unusable(cause))))
+        };
+        Ok(BackupPlace { name, key: one(matches, "key-file").map(read).transpose()?, folder })
     }
 
     /// Returns a folder in this one.
@@ -92,7 +115,11 @@ impl BackupPlace {
             Folder::Directory(path) => Folder::Directory(path.join(name)),
             Folder::S3(folder) => Folder::S3(folder.inner(name)),
         };
-        BackupPlace { name: format!("{}/{name}", self.name.trim_end_matches('/')), folder }
+        BackupPlace {
+            name: format!("{}/{name}", self.name.trim_end_matches('/')),
+            key: self.key.clone(),
+            folder,
+        }
     }
 
     /// Returns the same folder once more.
@@ -101,7 +128,7 @@ impl BackupPlace {
             Folder::Directory(path) => Folder::Directory(path.clone()),
             Folder::S3(folder) => Folder::S3(folder.reopened()),
         };
-        BackupPlace { name: self.name.clone(), folder }
+        BackupPlace { name: self.name.clone(), key: self.key.clone(), folder }
     }
 
     /// Returns the sorted names of the folders in this one, and the bytes of each file. A folder
@@ -117,7 +144,13 @@ impl BackupPlace {
                         folders
                             .extend(entry.file_name().into_string().ok().filter(|name| name != "lost+found"));
                     } else if entry.file_type()?.is_file() {
-                        files.insert(entry.file_name().to_string_lossy().into(), entry.metadata()?.len());
+                        match entry.metadata() {
+                            // A schedule may just be renaming or deleting it.
+                            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                            found => {
+                                files.insert(entry.file_name().to_string_lossy().into(), found?.len());
+                            }
+                        }
                     }
                 }
             }
@@ -197,11 +230,17 @@ impl BackupPlace {
         })
     }
 
+    /// Begins a file that appears whole or not at all, as every file in S3 does.
+    pub(super) fn create_whole(&self, name: &str) -> io::Result<NewFile<'_>> {
+        let Folder::Directory(path) = &self.folder else { return self.create(name) };
+        Ok(NewFile::Hidden(NamedTempFile::with_prefix_in(HIDDEN, path)?, path.join(name)))
+    }
+
     /// Writes a small file. It appears whole or not at all, and after all earlier files.
     pub(super) async fn put(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
         match &self.folder {
             Folder::Directory(path) => {
-                let mut file = tempfile::NamedTempFile::new_in(path)?;
+                let mut file = NamedTempFile::new_in(path)?;
                 file.write_all(&bytes)?;
                 file.as_file().sync_all()?;
                 File::open(path)?.sync_all()?;
@@ -250,6 +289,7 @@ impl NewFile<'_> {
     pub(super) async fn write(&mut self, bytes: Bytes) -> io::Result<()> {
         match self {
             NewFile::Local(file) => file.write_all(&bytes),
+            NewFile::Hidden(file, _) => file.write_all(&bytes),
             NewFile::S3(file) => file.write(&bytes).await,
         }
     }
@@ -258,6 +298,11 @@ impl NewFile<'_> {
     pub(super) async fn finish(self) -> io::Result<()> {
         match self {
             NewFile::Local(file) => tokio::task::spawn_blocking(move || file.sync_all()).await?,
+            NewFile::Hidden(file, path) => {
+                file.as_file().sync_all()?;
+                file.persist(&path)?;
+                File::open(path.parent().expect("a file is in a folder"))?.sync_all()
+            }
             NewFile::S3(file) => file.finish().await,
         }
     }
@@ -265,7 +310,7 @@ impl NewFile<'_> {
     /// Frees the pieces of an upload that will not be finished.
     pub(super) async fn abandon(self) -> io::Result<()> {
         match self {
-            NewFile::Local(_) => Ok(()),
+            NewFile::Local(_) | NewFile::Hidden(..) => Ok(()),
             NewFile::S3(file) => file.abandon().await,
         }
     }

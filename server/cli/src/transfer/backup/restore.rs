@@ -3,20 +3,21 @@
 //! Each key replaces the one that exists. Before the first write the holders of each shard exchange
 //! what they have. So a restore also replaces what an earlier attempt has left on any of them.
 
-use super::contents::{SavedBucket, unwritable};
-use super::fill::{BucketTarget, RestoreSummary, Targets, fill};
+use super::fill::{BucketTarget, Targets, fill};
+use super::outcome::RestoreSummary;
 use super::place::{self, BackupPlace};
 use super::save::{level_argument, level_query};
+use super::targets::{confirm_leaving, targets};
 use super::verify::VerifiedBackup;
+use super::{choice, key};
 use crate::args::{bucket, flag, one};
 use crate::terminal::{Format, escape_bytes, escape_line};
-use crate::transfer::background::unless_interrupted;
+use crate::transfer::background::{logged, progress, unless_interrupted};
 use crate::transfer::limits::NodeLimits;
+use crate::transfer::writer::KeyWriter;
 use crate::{CliError, Environment, admin};
-use clap::{Arg, ArgAction, ArgMatches, Command};
-use meridian_api::backup::{
-    RAISE, RESTORE_REDIS, RESTORE_TOKEN, Raised, RestoredToken, SETTLE, Settled, TOKENS_PART,
-};
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use meridian_api::backup::{RAISE, RESTORE_REDIS, RESTORE_TOKEN, Raised, RestoredToken, SETTLE, Settled};
 use meridian_api::kv::policy_path;
 use meridian_api::strong::is_strong;
 use meridian_api::token::TOKENS;
@@ -24,7 +25,10 @@ use meridian_client::{Client, Code, Method, Request};
 use meridian_core::base::name::Bucket;
 use meridian_core::base::placement_name::PlacementName;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
+use serde_json::value::RawValue;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
 use std::time::{Duration, Instant};
 
 /// Maximum time for the holders to exchange what they have. Then the restore fails.
@@ -46,9 +50,13 @@ pub(crate) fn command() -> Command {
     let name = |id, help| Arg::new(id).long(id).value_name("NAME").help(help).value_parser(bucket);
     let command = Command::new("restore").about("Writes a backup, or some of its buckets, into a cluster");
     let command =
-        command.args(place::arguments(Arg::new("PLACE").long("from").help("Folder of the backup"))).args([
+        command.args(place::arguments(Arg::new("PLACE").long("from").help("Folder of the backup; with --at, the folder of all backups"))).args([
             name("bucket", "Restore only this bucket; repeat it for more").action(ArgAction::Append),
             name("into", "Give the bucket this name").requires("bucket"),
+            Arg::new("prefix").long("prefix").value_name("KEY").allow_hyphen_values(true).requires("bucket").value_parser(value_parser!(OsString)).help("Restore only keys that start with KEY, and no policy"),
+            set("only-missing", "Leave the keys and policies alone that exist"),
+            set("dry-run", "Write nothing, and say which keys would be created and replaced"),
+            key::argument("Key of an encrypted backup"),
             set(
                 "with-tokens",
                 "Restore the access tokens too, including those that were revoked after the backup",
@@ -58,11 +66,12 @@ pub(crate) fn command() -> Command {
             set("yes", "Do not ask before keys are replaced").short('y'),
             level_argument("Nodes that must have the keys at the end; all needs every data node to be up"),
         ]);
-    admin::with_arguments(command).after_help(
+    admin::with_arguments(command.args(choice::arguments())).after_help(
         "Examples:\n  \
          meridian restore --from backups/monday\n  \
+         meridian restore --from backups --at '10m ago' --bucket users --only-missing\n  \
          meridian restore --from s3://shop-backups/meridian/monday --bucket users --into users-monday\n\n\
-         The whole backup is checked before anything is written. A key that exists is replaced.",
+         The whole backup is checked before anything is written. A key that exists is replaced, unless you give --only-missing.",
     )
 }
 
@@ -78,34 +87,48 @@ pub(crate) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     // The cluster's time tells which keys have expired. A bad backup is named even if no node
     // answers.
     let asked = NodeLimits::ask(&access.client(matches, &environment)?).await;
-    let backup = VerifiedBackup::read(place).await.map_err(refused)?;
+    let backup = read(matches, place).await.map_err(refused)?;
     let targets = targets(matches, &backup).map_err(refused)?;
-    confirm_leaving(matches, &targets, &mut environment)?;
+    let is_dry = flag(matches, "dry-run");
+    if !is_dry {
+        confirm_leaving(matches, &targets, &mut environment)?;
+    }
     asked.map_err(|error| refused(error.to_string()))?;
     let mut restore = Restore { matches, backup: &backup, targets, client };
     let filled = restore.check_cluster().await.map_err(|error| refused(error.to_string()))?;
-    if !filled.is_empty() && !flag(matches, "yes") {
+    if !filled.is_empty() && !is_dry && !flag(matches, "yes") && !flag(matches, "only-missing") {
         let effect =
             format!("The keys of the backup replace those with the same names in {}", filled.join(", "));
         if environment.terminal.is_none() {
             return Err(CliError::Usage(format!(
-                "{effect}. Confirm that with --yes, or use --bucket with --into"
+                "{effect}. Confirm that with --yes, or use --only-missing, or --bucket with --into"
             )));
         }
         environment.confirm(&effect)?;
     }
-    restore.settle().await.map_err(|error| refused(error.to_string()))?;
+    if !is_dry {
+        restore.settle().await.map_err(|error| refused(error.to_string()))?;
+    }
     for (bucket, target) in &mut restore.targets {
         let live = backup.contents.buckets[bucket].conflicts.find_live(&restore.client, &target.bucket).await;
         target.live = live.map_err(|error| refused(error.to_string()))?;
     }
-    restore.open_databases().await.map_err(|error| refused(error.to_string()))?;
-    // The writer's client runs on another thread, and waits for a node that restarts.
-    let summary = unless_interrupted(restore.write(access.patient_client(matches, &environment)?)).await.map_err(|error| {
-        CliError::Failed(format!(
-            "the restore of {name} is incomplete: {error}. Keys may be missing until you repeat it with --yes"
-        ))
-    })?;
+    let summary = if is_dry {
+        restore.rehearse().await.map_err(|error| refused(error.to_string()))?
+    } else {
+        restore.open_databases().await.map_err(|error| refused(error.to_string()))?;
+        // The writer's client runs on another thread, and waits for a node that restarts.
+        let clients =
+            [access.patient_client(matches, &environment)?, access.patient_client(matches, &environment)?];
+        let mut writer = None;
+        let written = unless_interrupted(restore.write(clients, &mut writer)).await;
+        written.map_err(|error| {
+            CliError::Failed(format!(
+                "the restore of {name} is incomplete: {error}. {}",
+                advice(matches, writer)
+            ))
+        })?
+    };
     let text = match environment.format(matches) {
         Format::Json => serde_json::to_string(&summary).expect("it is plain data"),
         Format::Text(_) => summary.text(),
@@ -113,77 +136,47 @@ pub(crate) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     environment.write(text + "\n").map(drop)
 }
 
-/// Asks before `--into` takes the keys of a placement out of it.
-fn confirm_leaving(
-    matches: &ArgMatches,
-    targets: &Targets,
-    environment: &mut Environment<'_>,
-) -> Result<(), CliError> {
-    for (bucket, BucketTarget { bucket: into, .. }) in targets.iter().filter(|_| !flag(matches, "yes")) {
-        let Some(name) = bucket.placement().filter(|name| into.placement() != Some(*name)) else { continue };
-        let effect = format!("`{}` lies outside the placement `{name}`, so the keys leave it", into.as_str());
-        if environment.terminal.is_none() {
-            return Err(CliError::Usage(format!("{effect}. Use --yes, or a name that ends with `@{name}`")));
-        }
-        environment.confirm(&effect)?;
-    }
-    Ok(())
-}
-
-/// Returns the buckets to restore, each with its new name.
-fn targets(matches: &ArgMatches, backup: &VerifiedBackup) -> Result<Targets, String> {
-    let saved = &backup.contents.buckets;
-    let named: Vec<&Bucket> =
-        matches.get_many("bucket").map_or_else(|| saved.keys().collect(), Iterator::collect);
-    let into = one::<Bucket>(matches, "into");
-    if into.is_some() && named.len() > 1 {
-        return Err("--into takes one --bucket".into());
-    }
-    let mut targets = Targets::new();
-    for bucket in named {
-        let (name, target) = (bucket.as_str(), into.as_ref().unwrap_or(bucket));
-        let missing = || format!("it has no bucket `{name}`: `meridian backup verify` lists its buckets");
-        let SavedBucket { is_strong: was_strong, .. } = saved.get(bucket).ok_or_else(missing)?;
-        if *was_strong != is_strong(target.as_str()) {
-            let (kind, rule) = if *was_strong { ("strong", "begins") } else { ("merging", "does not begin") };
-            return Err(format!(
-                "`{name}` has {kind} keys: give it --bucket, and a name with --into that {rule} with `strong.`"
-            ));
-        }
-        targets.insert(
-            bucket.clone(),
-            BucketTarget { bucket: target.clone(), sides: Vec::new(), live: BTreeSet::new() },
+/// Finds and checks the backup that the options name, and says which it is if that is not plain.
+async fn read(matches: &ArgMatches, place: BackupPlace) -> Result<VerifiedBackup, String> {
+    let files = choice::of(matches, place).await?;
+    if files.manifest.chain.is_some() || matches.contains_id("at") {
+        let (began, kind) = match files.increments.last() {
+            Some(last) => (&last.began, format!("increment {} in", last.number)),
+            None => (&files.manifest.began, "the full one in".into()),
+        };
+        eprintln!(
+            "meridian: {}",
+            escape_line(&format!("using the backup of {began}: {kind} {}", files.place.name))
         );
     }
-    if flag(matches, "with-tokens") && !backup.manifest.parts.iter().any(|part| part == TOKENS_PART) {
-        return Err("it was made with --without-tokens".into());
+    let prefix = one::<OsString>(matches, "prefix").unwrap_or_default().into_vec();
+    let (has_prefix, has_increments) = (!prefix.is_empty(), !files.increments.is_empty());
+    let backup =
+        VerifiedBackup::of(files, prefix, &logged(progress("checked", None))).await.map_err(|cause| {
+            let is_of_increment = has_increments && cause.starts_with("increment-");
+            cause + if is_of_increment { ". An --at before the time in its name does without it" } else { "" }
+        })?;
+    let has_keys = |bucket| backup.contents.buckets.get(bucket).is_none_or(|saved| saved.keys > 0);
+    if has_prefix && !matches.get_many::<Bucket>("bucket").into_iter().flatten().any(has_keys) {
+        return Err(
+            "no key of the bucket begins with --prefix, which must not repeat the bucket's name".into()
+        );
     }
-    match unwritable(saved.iter().filter(|(bucket, _)| targets.contains_key(bucket))) {
-        Some(_) if flag(matches, "keep-conflicts") => with_sides(targets, backup),
-        Some(values) if !flag(matches, "skip-conflicts") => Err(format!(
-            "{values}: give --keep-conflicts to write them to buckets of their own, or --skip-conflicts to leave them out"
-        )),
-        _ => Ok(targets),
-    }
+    Ok(backup)
 }
 
-/// Names the side buckets. None has the name of a bucket that is restored.
-fn with_sides(mut targets: Targets, backup: &VerifiedBackup) -> Result<Targets, String> {
-    let taken: BTreeSet<String> = targets.values().map(|target| target.bucket.as_str().into()).collect();
-    for (bucket, target) in &mut targets {
-        let SavedBucket { unwritable: 1.., layers, .. } = backup.contents.buckets[bucket] else { continue };
-        let name = target.bucket.as_str();
-        // The side buckets stay in the placement. Only queue databases have a colon.
-        let (stem, placement) = name.split_at(name.find('@').unwrap_or(name.len()));
-        let stem = stem.replace(':', "-");
-        let names = (1..)
-            .map(|number| format!("{stem}.conflict-{number}{placement}"))
-            .filter(|name| !taken.contains(name));
-        let sides = names.take(layers).map(|name| Bucket::new(&name)).collect::<Result<_, _>>();
-        target.sides = sides
-            .map_err(|_| format!("`{name}` is too long for --keep-conflicts: give it --bucket and --into"))?;
+/// Returns what to do after a restore has broken off.
+fn advice(matches: &ArgMatches, writer: Option<KeyWriter>) -> String {
+    if !flag(matches, "only-missing") {
+        return "Keys may be missing until you repeat it with --yes".into();
     }
-    Ok(targets)
+    match writer.as_ref().map(KeyWriter::divided_keys) {
+        None | Some([]) => "Keys may be missing until you repeat it".into(),
+        Some(keys) => escape_line(&format!(
+            "Delete {}, which may be incomplete, and then repeat it",
+            keys.join(" and ")
+        )),
+    }
 }
 
 impl Restore<'_> {
@@ -240,19 +233,62 @@ impl Restore<'_> {
         Ok(())
     }
 
-    async fn write(&self, writing: Client) -> Result<RestoreSummary, CliError> {
-        let mut revision = None;
-        if let Some(saved) = self.revision() {
-            let raised: Raised = self.post(format!("{RAISE}?above={saved}"), String::new()).await?;
-            revision = Some(raised.revision);
+    /// Returns a summary that counts what the options ask for.
+    fn summary(&self) -> RestoreSummary {
+        let is_chosen = self.backup.files.manifest.chain.is_some() || self.matches.contains_id("at");
+        RestoreSummary {
+            backup: is_chosen.then(|| self.backup.files.began().into()),
+            skipped_existing: flag(self.matches, "only-missing").then_some(0),
+            dry_run: flag(self.matches, "dry-run").then(BTreeMap::new),
+            ..RestoreSummary::default()
         }
-        let timeout = one::<Duration>(self.matches, "timeout").expect("it has a default");
-        let limits = NodeLimits::ask_aside(&self.client).await?;
-        let mut summary =
-            RestoreSummary { revision, ..fill(self.backup, &self.targets, writing, timeout, &limits).await? };
-        // Keys are written faster into a bucket without a policy.
+    }
+
+    /// Returns the policies to restore, each with its bucket.
+    async fn policies(&self) -> Result<Vec<(&Bucket, &RawValue)>, CliError> {
+        let mut policies = Vec::new();
         for (bucket, BucketTarget { bucket: target, .. }) in &self.targets {
             let Some(policy) = &self.backup.contents.buckets[bucket].policy else { continue };
+            let stays = self.matches.contains_id("prefix")
+                || flag(self.matches, "only-missing")
+                    && self.client.bucket(target.as_str()).policy().await?.is_some();
+            if !stays {
+                policies.push((target, &**policy));
+            }
+        }
+        Ok(policies)
+    }
+
+    /// Counts what [`Restore::write`] would write.
+    async fn rehearse(&self) -> Result<RestoreSummary, CliError> {
+        let (mut summary, tokens) = (self.summary(), self.backup.contents.tokens.len() as u64);
+        fill(self.backup, &self.targets, &self.client, None, &mut summary).await?;
+        summary.policies = self.policies().await?.len() as u64;
+        summary.tokens = if self.has_tokens() { tokens } else { 0 };
+        summary.skipped_tokens = tokens - summary.tokens;
+        Ok(summary)
+    }
+
+    /// Writes everything. `writer` outlasts an interruption.
+    async fn write(
+        &self,
+        [reading, writing]: [Client; 2],
+        writer: &mut Option<KeyWriter>,
+    ) -> Result<RestoreSummary, CliError> {
+        let mut summary = self.summary();
+        if let Some(saved) = self.revision() {
+            let raised: Raised = self.post(format!("{RAISE}?above={saved}"), String::new()).await?;
+            summary.revision = Some(raised.revision);
+        }
+        if let Some(BucketTarget { bucket, .. }) = self.targets.values().next() {
+            let timeout = one::<Duration>(self.matches, "timeout").expect("it has a default");
+            let limits = NodeLimits::ask_aside(&self.client).await?;
+            let writer =
+                writer.insert(KeyWriter::open(writing, bucket.clone(), timeout, true, &limits).await?);
+            fill(self.backup, &self.targets, &reading, Some(writer), &mut summary).await?;
+        }
+        // Keys are written faster into a bucket without a policy.
+        for (target, policy) in self.policies().await? {
             let request = Request::new(Method::PUT, policy_path(target.as_str())).body(policy.to_string());
             match self.client.send(request).await {
                 Ok(_) => summary.policies += 1,
@@ -287,7 +323,7 @@ impl Restore<'_> {
             }
         }
         if !names.is_empty() {
-            let (began, names) = (&self.backup.manifest.began, names.join(", "));
+            let (began, names) = (self.backup.files.began(), names.join(", "));
             let warning = format!("these tokens are valid, even if they were revoked after {began}: {names}");
             eprintln!(
                 "meridian: warning: {}. Repeat such revocations with `meridian token revoke`",

@@ -1,19 +1,21 @@
 //! `meridian backup --keep`: the clean-up after a new backup of a series.
 //!
 //! A later backup is not always a better one: its node may have been cut off, or the cluster may
-//! have lost data. So an old backup is deleted only if the later ones replace it.
+//! have lost data. So an old backup is deleted only if the later ones replace it. A chain counts
+//! as one backup, which has all that any of its increments has.
 
+use super::increment::CheckedIncrement;
 use super::list::{self, ListedFolder};
-use super::manifest::{CHECKSUMS, MANIFEST, Manifest};
+use super::manifest::{CHECKSUMS, MANIFEST, Manifest, SEAL};
 use super::place::{BackupPlace, reason};
-use super::save::{BackupSource, DELETES_AT_ONCE};
-use super::summary::{BackupSummary, SUMMARY};
+use super::save::DELETES_AT_ONCE;
+use super::summary::{BackupSource, BackupSummary, SUMMARY};
 use super::verify::VerifiedBackup;
 use crate::CliError;
 use crate::terminal::escape_line;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use meridian_api::backup::TOKENS_PART;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 
 /// A backup is kept if it has this many times the bytes of the new one: data may have been lost.
@@ -58,7 +60,7 @@ pub(super) async fn clean_up(root: &BackupPlace, newest: &NewestBackup, keep: u3
         let manifest = old.manifest.as_ref().expect("a member of the series has a manifest");
         if kept >= keep {
             let Err(cause) = later.check_replace(old, manifest).await else {
-                let deleted = delete(&old.place, manifest).await;
+                let deleted = delete_chain(old, manifest).await;
                 result = result.and(deleted.map_err(|error| failed("delete", &old.place, &reason(&error))));
                 continue;
             };
@@ -68,7 +70,7 @@ pub(super) async fn clean_up(root: &BackupPlace, newest: &NewestBackup, keep: u3
             );
         }
         // A backup that has lost a file cannot be restored, so it replaces no other.
-        if old.missing.is_none() {
+        if old.complete().is_ok() {
             kept += 1;
             later.unread.push(old);
         }
@@ -124,13 +126,18 @@ impl LaterBackups<'_> {
 
 /// Returns the summary of a backup. One of an earlier release has no such file, and is read whole.
 async fn summary_of(folder: &ListedFolder) -> Result<BackupSummary, String> {
+    if let Some(last) = folder.increments.last() {
+        return CheckedIncrement::read(&folder.place, &last.file).await?.summary();
+    }
     match BackupSummary::read(&folder.place).await? {
         Some(summary) => Ok(summary),
         // An earlier clean-up may have deleted half of it.
         None if folder.missing.is_some() => Ok(BackupSummary::default()),
         None => {
-            let backup = VerifiedBackup::read(folder.place.reopened()).await?;
-            Ok(BackupSummary::new(&backup.contents, BTreeMap::new()))
+            let (mut place, mut summary) = (folder.place.reopened(), BackupSummary::default());
+            place.key.take_if(|_| folder.manifest.as_ref().is_ok_and(|manifest| !manifest.is_encrypted()));
+            summary.add(&VerifiedBackup::read(place).await?.contents, Vec::new(), BackupSource::Current);
+            Ok(summary)
         }
     }
 }
@@ -144,11 +151,23 @@ pub(super) async fn members(root: &BackupPlace, of: &Manifest) -> Result<Vec<Lis
     Ok(folders)
 }
 
-/// Deletes the files of a backup. Its description goes last, so that the next run ends the job.
+/// Deletes a backup with its increments. Those go first, so that the rest can still be restored.
+async fn delete_chain(folder: &ListedFolder, manifest: &Manifest) -> io::Result<()> {
+    let files = folder.increments.iter().rev().map(|name| &name.file).chain(&folder.hidden);
+    stream::iter(files)
+        .map(|file| folder.place.delete(file))
+        .buffered(DELETES_AT_ONCE)
+        .try_collect::<()>()
+        .await?;
+    delete(&folder.place, manifest).await
+}
+
+/// Deletes the files of a full backup. Its description goes last, so that the next run ends the
+/// job.
 pub(super) async fn delete(place: &BackupPlace, manifest: &Manifest) -> io::Result<()> {
     let parts = stream::iter(&manifest.parts).map(async |part| place.delete(&manifest.file_of(part)).await);
     parts.buffer_unordered(DELETES_AT_ONCE).try_collect::<()>().await?;
-    for file in [SUMMARY, CHECKSUMS, MANIFEST] {
+    for file in manifest.is_encrypted().then_some(SEAL).into_iter().chain([SUMMARY, CHECKSUMS, MANIFEST]) {
         place.delete(file).await?;
     }
     place.delete_if_empty()

@@ -43,17 +43,28 @@ const PAUSES: BackoffConfig = BackoffConfig {
 /// Maximum size of an answer. A longer one is an error.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Returns the client of a bucket, with the settings of the variables `AWS_…`.
+/// Returns the client of a bucket, with the settings of the variables `AWS_…`. S3 encrypts new
+/// files with `kms_key`.
 ///
 /// # Errors
 /// A setting is invalid, or there are no keys and the machine's credentials may not be fetched.
-pub(super) fn connect(bucket: &str, uses_instance: bool) -> Result<AmazonS3, String> {
+pub(super) fn connect(
+    bucket: &str,
+    uses_instance: bool,
+    kms_key: Option<String>,
+) -> Result<AmazonS3, String> {
     use AmazonS3ConfigKey::{AccessKeyId, Endpoint, Region, S3Endpoint, SecretAccessKey, Token};
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if bucket.is_empty() || !bucket.bytes().all(is_name) {
         return Err("expected s3://BUCKET/FOLDER".into());
     }
-    let builder = from_variables().with_bucket_name(bucket);
+    let mut builder = from_variables().with_bucket_name(bucket);
+    if let Some(key) = kms_key {
+        if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err("invalid --s3-kms-key: expected the id, alias or ARN of a key".into());
+        }
+        builder = builder.with_sse_kms_encryption(key);
+    }
     if !uses_instance
         && [AccessKeyId, SecretAccessKey].iter().any(|key| builder.get_config_value(key).is_none())
     {

@@ -6,10 +6,13 @@
 //! Nothing that fails after a backup is verified makes it count as failed. It would be repeated,
 //! and the repetitions would replace the older backups.
 
+use super::chain::{self, OpenChain};
+use super::list::ListedFolder;
+use super::manifest::Manifest;
 use super::place::{BackupPlace, reason};
 use super::retention::{self, NewestBackup, members};
-use super::save;
 use super::verify::VerifiedBackup;
+use super::{moment, save};
 use crate::args::one;
 use crate::signals::until_signal;
 use crate::terminal::escape_line;
@@ -31,6 +34,9 @@ const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// The interval that the alert assumes for `--keep` without `--every`.
 const EVERY_ASSUMED: Duration = Duration::from_secs(86_400);
+/// The least interval that the alert assumes for a chain. No increment is made during a full
+/// backup.
+const CHAIN_EVERY_MIN: Duration = Duration::from_secs(1_800);
 /// The pauses after failed backups or clean-ups. Each is twice the one before, and at most the
 /// interval.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -39,17 +45,19 @@ const PAUSE_MAX: Duration = Duration::from_secs(600);
 const NOT_CLEANED: &str = "the backup is complete, but old ones remain";
 
 /// Returns the options of a series.
-pub(super) fn arguments() -> [Arg; 2] {
+pub(super) fn arguments() -> [Arg; 3] {
     let interval = |text: &str| {
         let time = input::duration(text, None).ok().filter(|time| (EVERY_MIN..=EVERY_MAX).contains(time));
         time.ok_or("expected a time from 1s to 366d with a unit, like 1h")
     };
     let every = Arg::new("every").long("every").value_name("TIME").value_parser(interval);
+    let full_every = Arg::new("full-every").long("full-every").value_name("TIME").value_parser(interval);
     let keep = Arg::new("keep").long("keep").value_name("N").value_parser(value_parser!(u32).range(1..));
     [
         every.help("Keep running, and make a verified backup in a new subfolder this often"),
+        full_every.help("Make a full backup only this often, and in between add the changes to its chain"),
         keep.help(
-            "Make a verified backup in a new subfolder, and then delete all such backups but the newest N",
+            "Make a verified backup in a new subfolder, and then delete all such backups or chains but the newest N",
         ),
     ]
 }
@@ -57,7 +65,7 @@ pub(super) fn arguments() -> [Arg; 2] {
 /// Runs the command.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let Some(every) = one::<Duration>(matches, "every") else {
-        let newest = add(matches, &mut environment).await?;
+        let Some(newest) = add(matches, &mut environment).await? else { return Ok(()) };
         // Schedulers repeat a command that fails.
         if let Err(error) = clean_up(matches, &newest).await {
             eprintln!("meridian: warning: {NOT_CLEANED}: {error}. The next run tries again");
@@ -66,11 +74,19 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     };
     // A start must not make a backup: a process that restarts often would replace all of them.
     let root = BackupPlace::of(matches)?;
-    let next = save::describe(matches, &environment, true).await?;
-    let age = members(&root, &next).await?.iter().filter_map(|it| it.complete().ok()?.age()).min();
+    let next = save::describe(matches, &environment, &root, true).await?;
+    if next.chain.is_some() {
+        chain::check_cluster(matches, &environment, &next).await?;
+    }
+    let age_of = |folder: &ListedFolder| {
+        let full = &folder.complete().ok()?.began;
+        moment::age(folder.increments.last().map_or(full, |last| &last.began))
+    };
+    let age = members(&root, &next).await?.iter().filter_map(age_of).min();
     report(matches, &environment, age).await?;
     let mut due = Instant::now() + age.map_or(Duration::ZERO, |age| every.saturating_sub(age));
     let (mut wake, mut pause) = (due, PAUSE_MIN);
+    // The full backup whose clean-up is still to do.
     let mut newest = None;
     let mut stop = pin!(until_signal::<()>(pending()));
     loop {
@@ -84,7 +100,7 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
         if wake >= due {
             let began = Instant::now();
             match add(matches, &mut environment).await {
-                Ok(added) => (newest, due, pause) = (Some(added), began + every, PAUSE_MIN),
+                Ok(added) => (newest, due, pause) = (added.or(newest), began + every, PAUSE_MIN),
                 Err(error) if (&mut stop).now_or_never().is_some() => return Err(error),
                 Err(error) => {
                     eprintln!("meridian: {error}. The next attempt is in {} s", pause.min(every).as_secs());
@@ -94,10 +110,13 @@ pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
             }
         }
         wake = due;
-        let newest = newest.as_ref().expect("only a failed clean-up ends a pause early");
-        if let Err(error) = clean_up(matches, newest).await {
-            eprintln!("meridian: warning: {NOT_CLEANED}: {error}. Only the clean-up is repeated");
-            (wake, pause) = (due.min(Instant::now() + pause), PAUSE_MAX.min(2 * pause));
+        let Some(full) = &newest else { continue };
+        match clean_up(matches, full).await {
+            Ok(()) => newest = None,
+            Err(error) => {
+                eprintln!("meridian: warning: {NOT_CLEANED}: {error}. Only the clean-up is repeated");
+                (wake, pause) = (due.min(Instant::now() + pause), PAUSE_MAX.min(2 * pause));
+            }
         }
     }
 }
@@ -108,14 +127,44 @@ async fn clean_up(matches: &ArgMatches, newest: &NewestBackup) -> Result<(), Cli
     unless_interrupted(retention::clean_up(&BackupPlace::of(matches)?, newest, keep)).await
 }
 
-/// Makes and verifies a backup.
-async fn add(matches: &ArgMatches, environment: &mut Environment<'_>) -> Result<NewestBackup, CliError> {
+/// Makes and verifies a backup. Returns it if it is a full one.
+async fn add(
+    matches: &ArgMatches,
+    environment: &mut Environment<'_>,
+) -> Result<Option<NewestBackup>, CliError> {
     let root = BackupPlace::of(matches)?;
-    let mut manifest = save::describe(matches, environment, true).await?;
-    // The last backup may have begun within the same second.
-    if root.inner(&manifest.folder()).list().await.is_ok_and(|(_, files)| !files.is_empty()) {
-        sleep(EVERY_MIN).await;
-        manifest = save::describe(matches, environment, true).await?;
+    let mut manifest = save::describe(matches, environment, &root, true).await?;
+    let chain = match one(matches, "full-every") {
+        Some(age_max) => OpenChain::find(&root, &manifest, age_max).await?,
+        None => None,
+    };
+    // The last backup may have begun within the same second, and a time must name only one.
+    let is_taken = match &chain {
+        Some(chain) => chain.began == manifest.began,
+        None => root.inner(&manifest.folder()).list().await.is_ok_and(|(_, files)| !files.is_empty()),
+    };
+    if is_taken {
+        sleep(EVERY_MIN.saturating_sub(moment::age(&manifest.began).unwrap_or_default())).await;
+        manifest = save::describe(matches, environment, &root, true).await?;
+    }
+    let added = match chain.filter(|chain| chain.manifest.is_continued_by(&manifest)) {
+        Some(chain) => chain.add(matches, environment, &manifest).await.map(|()| None)?,
+        None => Some(add_full(matches, environment, &root, manifest).await?),
+    };
+    if let Err(error) = report(matches, environment, Some(Duration::ZERO)).await {
+        eprintln!("meridian: warning: cannot tell the node's metrics of the backup: {error}");
+    }
+    Ok(added)
+}
+
+async fn add_full(
+    matches: &ArgMatches,
+    environment: &mut Environment<'_>,
+    root: &BackupPlace,
+    manifest: Manifest,
+) -> Result<NewestBackup, CliError> {
+    if manifest.chain.is_some() {
+        chain::check_cluster(matches, environment, &manifest).await?;
     }
     let place = root.inner(&manifest.folder());
     let saved = match save::save(matches, environment, &place, &manifest).await {
@@ -139,11 +188,8 @@ async fn add(matches: &ArgMatches, environment: &mut Environment<'_>) -> Result<
         Err(CliError::Failed(escape_line(&format!("cannot verify {}: {cause}. It {end}", place.name))))
     })
     .await?;
-    if let Err(error) = manifest.print(&verified.contents, environment.format(matches), environment) {
+    if let Err(error) = manifest.print(&verified.contents, None, environment.format(matches), environment) {
         eprintln!("meridian: warning: the backup is complete, but cannot be shown: {error}");
-    }
-    if let Err(error) = report(matches, environment, Some(Duration::ZERO)).await {
-        eprintln!("meridian: warning: cannot tell the node's metrics of the backup: {error}");
     }
     Ok(NewestBackup { manifest, source: saved.source })
 }
@@ -155,6 +201,7 @@ async fn report(
     age: Option<Duration>,
 ) -> Result<(), CliError> {
     let every = one::<Duration>(matches, "every").unwrap_or(EVERY_ASSUMED);
+    let every = if matches.contains_id("full-every") { every.max(CHAIN_EVERY_MIN) } else { every };
     let age = age.map(|age| format!("&age={}s", age.as_secs())).unwrap_or_default();
     let path = format!("{LAST_BACKUP}?every={}s{age}", every.as_secs());
     // One folder may have a series for each placement, and each has its own alert.

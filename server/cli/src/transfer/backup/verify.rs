@@ -1,26 +1,29 @@
-//! `meridian backup verify`: reads a whole backup, and checks its lines and checksums.
+//! `meridian backup verify`: reads a whole backup or chain, and checks its lines and checksums.
 
-use super::compression::Unpacker;
 use super::contents::BackupContents;
-use super::manifest::{Checksums, Manifest, check_sum};
-use super::part::{PartItem, PartParser, hexadecimal};
+use super::merge::{BackupFiles, MergePass, MergedItem, TakeItem};
+use super::part::PartItem;
 use super::place::{self, BackupPlace};
+use super::{choice, key};
 use crate::terminal::escape_line;
 use crate::transfer::background::progress;
 use crate::{CliError, Environment};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use ring::digest::{Context, SHA256};
-use std::io::ErrorKind;
+use indicatif::ProgressBar;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of bad files after which the others are not read.
-const FAULTS_MAX: usize = 5;
+/// Maximum number of changed keys that a pass over a chain remembers, at up to 40 bytes each. With
+/// more, it leaves some parts for another pass.
+const CHANGED_KEYS_MAX: usize = 2_000_000;
 
 /// A backup that was whole when it was read.
 pub(super) struct VerifiedBackup {
-    pub(super) place: BackupPlace,
-    pub(super) manifest: Manifest,
+    pub(super) files: BackupFiles,
     pub(super) contents: BackupContents,
-    sums: Checksums,
+    /// The beginning of the keys that count.
+    prefix: Vec<u8>,
+    /// The parts that each pass has read.
+    passes: Vec<BTreeSet<String>>,
 }
 
 /// Returns the command-line definition.
@@ -28,88 +31,97 @@ pub(super) fn command() -> Command {
     let json =
         Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print JSON, even on a terminal");
     Command::new("verify")
-        .about("Checks that a backup is complete and undamaged, and shows what it holds")
-        .args(place::arguments(Arg::new("PLACE").help("Folder of the backup")))
-        .arg(json)
-        .after_help("Examples:\n  meridian backup verify backups/monday")
+        .about("Checks that a backup or a chain is complete and undamaged, and shows what it holds")
+        .args(place::arguments(
+            Arg::new("PLACE").help("Folder of the backup; with --at, the folder of all backups"),
+        ))
+        .args(choice::arguments())
+        .args([key::argument("Key of an encrypted backup"), json])
+        .after_help(
+            "Examples:\n  meridian backup verify backups/monday\n  meridian backup verify backups --at now",
+        )
 }
 
 /// Runs the command.
 pub(super) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) -> Result<(), CliError> {
     let place = BackupPlace::of(matches)?;
     let name = place.name.clone();
-    let backup = VerifiedBackup::read(place).await;
-    let backup =
-        backup.map_err(|cause| CliError::Failed(escape_line(&format!("cannot verify {name}: {cause}"))))?;
-    backup.manifest.print(&backup.contents, environment.format(matches), &mut environment)
+    let read = async {
+        VerifiedBackup::of(choice::of(matches, place).await?, Vec::new(), &progress("checked", None)).await
+    };
+    let backup = read
+        .await
+        .map_err(|cause| CliError::Failed(escape_line(&format!("cannot verify {name}: {cause}"))))?;
+    let BackupFiles { manifest, increments, .. } = &backup.files;
+    let last = increments.last().map(|last| (last.number, &last.began[..]));
+    manifest.print(&backup.contents, last, environment.format(matches), &mut environment)
 }
 
 impl VerifiedBackup {
-    /// Reads all files.
+    /// Reads all files in a folder.
     ///
     /// # Errors
     /// Names the files that are missing or damaged.
     pub(super) async fn read(place: BackupPlace) -> Result<VerifiedBackup, String> {
-        let (manifest, sums) = Manifest::read(&place).await?;
-        let mut backup = VerifiedBackup { place, manifest, sums, contents: BackupContents::default() };
-        let bar = progress("checked", None);
-        let mut faults = Vec::new();
-        for file in backup.files() {
-            if faults.len() == FAULTS_MAX {
-                return Err(faults.join("; ") + "; the other files were not read");
-            }
-            let mut part = BackupContents::default();
-            let count = async |item| {
+        VerifiedBackup::of(BackupFiles::open(place).await?, Vec::new(), &progress("checked", None)).await
+    }
+
+    /// Reads some files, and counts the keys that begin with `prefix`.
+    pub(super) async fn of(
+        files: BackupFiles,
+        prefix: Vec<u8>,
+        bar: &ProgressBar,
+    ) -> Result<VerifiedBackup, String> {
+        VerifiedBackup::in_passes(files, prefix, bar, CHANGED_KEYS_MAX).await
+    }
+
+    pub(super) async fn in_passes(
+        files: BackupFiles,
+        prefix: Vec<u8>,
+        bar: &ProgressBar,
+        keys_max: usize,
+    ) -> Result<VerifiedBackup, String> {
+        let (mut contents, mut passes) = (BackupContents::default(), Vec::new());
+        let mut left = BTreeSet::from_iter(files.manifest.parts.iter().cloned());
+        while !left.is_empty() {
+            let mut sums =
+                BTreeMap::from_iter(left.iter().map(|part| (part.clone(), BackupContents::default())));
+            let mut count = async |MergedItem { part, file, item, .. }: MergedItem<'_>| {
                 bar.inc(u64::from(matches!(item, PartItem::Record(_))));
-                part.count(&file, item);
+                if has_prefix(&item, &prefix) {
+                    sums.get_mut(part).expect("the pass has only these parts").count(part, file, item);
+                }
                 Ok(())
             };
-            match backup.read_file(&file, count).await {
-                Ok(bytes) => part.bytes = bytes,
-                Err(fault) => faults.push(fault),
-            }
-            backup.contents.add(part);
+            let mut pass = MergePass::new(&files, &left, keys_max);
+            let read = pass.run(&mut count).await?;
+            read.iter().filter_map(|part| sums.remove(part)).for_each(|part| contents.add(part));
+            contents.bytes += pass.full_bytes + if passes.is_empty() { pass.increment_bytes } else { 0 };
+            left = &left - &read;
+            passes.push(read);
         }
-        if faults.is_empty() { Ok(backup) } else { Err(faults.join("; ")) }
+        Ok(VerifiedBackup { files, contents, prefix, passes })
     }
 
-    /// Returns the names of the files with parts.
-    pub(super) fn files(&self) -> Vec<String> {
-        self.manifest.parts.iter().map(|part| self.manifest.file_of(part)).collect()
-    }
-
-    /// Passes on the items of a file, and then checks it. Returns its size.
-    pub(super) async fn read_file(
+    /// Passes on the items of some parts, or of all. Each file is checked again after its items.
+    pub(super) async fn read_items(
         &self,
-        file: &str,
-        mut take: impl AsyncFnMut(PartItem) -> Result<(), String>,
-    ) -> Result<u64, String> {
-        let damaged = |cause| format!("{file} is damaged: {cause}");
-        let mut parser = PartParser::new();
-        let mut unpacker = self.manifest.is_compressed().then(Unpacker::default);
-        let (mut offset, mut digest) = (0, Context::new(&SHA256));
-        loop {
-            let (bytes, has_more) =
-                self.place.read(file, offset).await.map_err(|error| match error.kind() {
-                    ErrorKind::NotFound => format!("{file} is missing"),
-                    _ => format!("cannot read {file}: {}", place::reason(&error)),
-                })?;
-            offset += bytes.len() as u64;
-            digest.update(&bytes);
-            let mut rest = &bytes[..];
-            while let Some(piece) = match &mut unpacker {
-                Some(unpacker) => unpacker.next_piece(&mut rest).map_err(damaged)?,
-                None => Some(std::mem::take(&mut rest).to_vec()).filter(|piece| !piece.is_empty()),
-            } {
-                parser.push(&piece);
-                while let Some(item) = parser.next_item().map_err(damaged)? {
-                    take(item).await?;
-                }
-            }
-            if !has_more {
-                parser.finish().map_err(damaged)?;
-                return check_sum(&self.sums, file, &hexadecimal(digest)).map(|()| offset);
+        only: Option<&BTreeSet<String>>,
+        mut take: impl TakeItem,
+    ) -> Result<(), String> {
+        let mut filter = async |next: MergedItem<'_>| {
+            if has_prefix(&next.item, &self.prefix) { take(next).await } else { Ok(()) }
+        };
+        for parts in &self.passes {
+            let parts = only.map_or_else(|| parts.clone(), |only| parts & only);
+            if !parts.is_empty() {
+                MergePass::new(&self.files, &parts, usize::MAX).run(&mut filter).await?;
             }
         }
+        Ok(())
     }
+}
+
+fn has_prefix(item: &PartItem, prefix: &[u8]) -> bool {
+    item.record().is_none_or(|record| record.key.as_bytes().starts_with(prefix))
 }
