@@ -17,6 +17,7 @@
 mod distribution;
 mod workload;
 mod transfer;
+mod chain;
 mod options;
 mod plan;
 mod http;
@@ -50,6 +51,7 @@ fn main() -> ExitCode {
     match Cli::parse().command {
         Command::Run(options) => exit(options.check().map(|()| run(*options))),
         Command::Watch(options) => exit(Ok(watch::run(&options).map(|()| true))),
+        Command::Chain(options) => exit(Ok(chain::run(&options).map(|()| true))),
         Command::Transfer(options) => exit(Ok(transfer::run(&options).map(|()| true))),
         Command::Ceilings(options) => exit(options.check().map(|()| ceilings::run(&options).map(|()| true))),
         Command::Peers(options) => exit(options.check().map(|()| peers::run(&options).map(|()| true))),

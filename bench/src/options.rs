@@ -57,6 +57,19 @@ pub(crate) struct TransferOptions {
     pub(crate) keys: u64,
 }
 
+/// The options of `chain`.
+#[derive(Args)]
+pub(crate) struct ChainOptions {
+    #[command(flatten)]
+    pub(crate) transfer: TransferOptions,
+    /// Number of keys that change before each increment.
+    #[arg(long, default_value_t = 1_000)]
+    pub(crate) changed: u64,
+    /// Number of increments. Each takes a second.
+    #[arg(long, default_value_t = 1_440, value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) increments: u64,
+}
+
 /// The commands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -79,6 +92,9 @@ Exit code: 1 if a request failed (unless --allow-errors), 2 after wrong usage.")
     Watch(WatchOptions),
     /// Measures import, export, backup and restore on a node that it starts.
     Transfer(TransferOptions),
+    /// Compares increments with full backups, and the restore of a chain with that of a full
+    /// backup.
+    Chain(ChainOptions),
     /// Compares a node with the limits of this machine: a plain HTTP server, and a plain writer on
     /// the disk.
     #[command(after_help = "\

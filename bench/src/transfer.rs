@@ -58,19 +58,24 @@ pub(crate) fn run(options: &TransferOptions) -> anyhow::Result<()> {
 }
 
 /// Writes records of 100 bytes, with random values and in no order.
-fn write_records(path: &Path, keys: u64) -> io::Result<()> {
+pub(crate) fn write_records(path: &Path, keys: u64) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for number in 0..keys {
-        let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let id = id_of(number);
         let value: String = (0..68).map(|_| char::from(rng.sample(Alphanumeric))).collect();
-        writeln!(file, r#"{{"id":"{id:016x}","v":"{value}"}}"#)?;
+        writeln!(file, r#"{{"id":"{id}","v":"{value}"}}"#)?;
     }
     file.flush()
 }
 
+/// Returns the key of a record.
+pub(crate) fn id_of(number: u64) -> String {
+    format!("{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+}
+
 /// Runs a command, which must succeed. Returns its time, and the peak of its resident bytes.
-fn timed(program: &Program) -> anyhow::Result<(Duration, u64)> {
+pub(crate) fn timed(program: &Program) -> anyhow::Result<(Duration, u64)> {
     let began = Instant::now();
     let mut process = program.start()?;
     let mut peak = 0;
