@@ -173,7 +173,9 @@ fn an_encrypted_chain_names_the_key_of_s3_and_age_opens_its_files() {
 
     // This server has no keys, so the proxy answers for it.
     let url = proxy::start(&s3.endpoint, |head| match head.split(' ').next() {
-        Some("put") if head.contains("x-amz-server-side-encryption-aws-kms-key-id: alias/shop\r") => {
+        Some("put" | "post")
+            if head.contains("x-amz-server-side-encryption-aws-kms-key-id: alias/shop\r") =>
+        {
             proxy::Fate::Refuse(400, "KMS.NotFoundException")
         }
         _ => proxy::Fate::Pass,

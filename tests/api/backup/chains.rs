@@ -257,3 +257,20 @@ fn another_key_or_another_cluster_begins_a_new_chain_and_a_restore_names_the_one
         "backups of different clusters",
     );
 }
+
+#[test]
+fn an_interrupted_restore_of_missing_keys_names_the_one_that_is_incomplete() {
+    let scratch = Scratch::new("chain-interrupted");
+    let node = start(&scratch, "node", "1");
+    let members = |page: usize| Vec::from_iter((0..1_000).map(|at| format!("{page:02}{at:03}")));
+    let pages =
+        (0..50).map(|page| format!("{}\n", json!({"key": "large", "type": "set", "value": members(page)})));
+    summary(import(&node, &scratch, "b", &pages.collect::<String>(), &[]));
+    summary(run(&node, &scratch, "backup --to one"));
+    let restore = node.cli(&[]).words("restore --from one --bucket b --into c --only-missing");
+    let restore = restore.current_dir(scratch.path()).start().unwrap();
+    wait_until(|| node.get("/v1/kv/c/large?limit=1").unwrap().status == 200, || restore.log());
+    node.freeze().unwrap();
+    restore.signal(Signal::INT).unwrap();
+    refused(restore.finish().unwrap(), "Delete c/large, which may be incomplete");
+}

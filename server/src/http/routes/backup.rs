@@ -65,7 +65,8 @@ pub(in crate::http) async fn respond(
     if !is_increment || !name.starts_with(SHARD_PART) {
         feed = audited(feed, Act::begin_owned(Caller::clone(caller), "back up", name.into()));
     }
-    let mut answer = answer_with(feed.map(|event| Bytes::from(lines(event))).boxed()).await;
+    let pieces = feed.map(|event| Bytes::from(lines(event))).boxed();
+    let mut answer = if is_increment { answer_with(pieces).await } else { answer::events(pieces.map(Ok)) };
     answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/jsonl"));
     // The client reads nothing while it uploads what it has.
     answer.extensions_mut().insert(Patience(STALL_TIME_MAX));
