@@ -14,8 +14,10 @@ pub const PREFER_VECTOR: &str = "vector";
 
 /// The state of the snapshot from which a part was read.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BackupVector"))]
 pub struct PartVector {
-    /// The last sequence of each origin. It needs no anchors, which only a replica could look up.
+    /// The last sequence of each origin.
+    // It needs no anchors, which only a replica could look up.
     vector: BTreeMap<u64, u64>,
     /// The value of `since` that asks for the changes after this snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]

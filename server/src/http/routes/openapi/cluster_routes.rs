@@ -1,7 +1,7 @@
 //! The operations for operators: tokens, the cluster, backups, and the state of one node.
 
 use super::operation::ApiOperation;
-use super::shapes::named;
+use super::shapes::any_of;
 use meridian_api::error::Code::*;
 use serde_json::{Value, json};
 
@@ -114,7 +114,7 @@ pub(super) fn backups() -> Vec<ApiOperation> {
             .answers(
                 200,
                 "JSON Lines. The schema describes one line. The part is whole only if the last line has `complete`.",
-                json!({"application/jsonl": {"schema": named("BackupLine")}}),
+                json!({"application/jsonl": {"schema": any_of(&["BackupLine", "BackupVector"])}}),
             )
             .fails(&[PathNotFound, NotInRegion, LevelUnreachable, Quarantined, NoMajority, OutcomeUnknown]),
         ApiOperation::new("put /v1/backups/last", "noteLastBackup", "Tell the metrics of the newest scheduled backup")

@@ -4,6 +4,7 @@ use super::shapes::{described, named, object, words};
 use crate::auth::Grant;
 use crate::http::routes::{batch, buckets, cluster, inspect, kv, operations, strong};
 use crate::saved::line::ExportLine;
+use crate::saved::vector::PartVector;
 use crate::service::admin::{ClusterLoad, PlanReply, StatusReply};
 use crate::service::request::LIMIT_MAX;
 use meridian_api::listing::{KeyEntry, KeyPage};
@@ -64,6 +65,7 @@ fn answers() -> Value {
     types.subschema_for::<meridian_api::elements::Removed>();
     types.subschema_for::<meridian_api::elements::Registers>();
     types.subschema_for::<ExportLine>();
+    types.subschema_for::<PartVector>();
     types.subschema_for::<ClusterLoad>();
     types.subschema_for::<PlanReply>();
     types.subschema_for::<StatusReply>();
