@@ -16,20 +16,27 @@ use core::ops::ControlFlow;
 /// increment of a backup has the whole shard.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
 
+/// Maximum number of changes that are read from the log. Beyond it the increment has the whole
+/// shard too, because its client would give up after hearing nothing for so long.
+const CHANGES_MAX: usize = 1_000_000;
+
 /// The names of changed keys.
 #[derive(Default)]
 pub struct ChangedNames {
     names: BTreeSet<(Bucket, Key)>,
     bytes: usize,
+    changes: usize,
 }
 
 impl ChangedNames {
-    /// Adds a name. Breaks when there are too many.
+    /// Adds the name of a change. Breaks when there are too many names or changes.
     pub fn add(&mut self, bucket: &Bucket, key: &Key) -> ControlFlow<()> {
         if self.names.insert((bucket.clone(), key.clone())) {
             self.bytes += size_of::<(Bucket, Key)>() + bucket.as_str().len() + key.as_bytes().len();
         }
-        if self.bytes > CHANGED_BYTES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        self.changes += 1;
+        let is_full = self.bytes > CHANGED_BYTES_MAX || self.changes > CHANGES_MAX;
+        if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
     /// Iterates over the names, bucket by bucket.
@@ -60,4 +67,21 @@ pub fn changed_names(source: FeedSource<'_>, since: &[Dot]) -> Result<Option<Cha
         flow
     })?;
     Ok(flow.is_continue().then_some(changed))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_keys_and_many_changes_of_one_key_are_too_many() {
+        let bucket = Bucket::new("b").unwrap();
+        let taken = |key_of: fn(usize) -> usize| {
+            let mut changed = ChangedNames::default();
+            let key = |at| Key::new(&key_of(at).to_be_bytes()).unwrap();
+            (0..).take_while(|at| changed.add(&bucket, &key(*at)).is_continue()).count()
+        };
+        assert!((50_000..200_000).contains(&taken(|at| at)));
+        assert_eq!(taken(|_| 0), CHANGES_MAX);
+    }
 }
