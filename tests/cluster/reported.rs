@@ -1,4 +1,9 @@
-//! Faults that were reported for etcd and Riak, replayed as in `tests/redis/reported`.
+//! Faults that were reported for other stores and tools, replayed as in `tests/redis/reported`.
+
+#[cfg(target_os = "linux")]
+mod backups;
+mod documents;
+mod operations;
 
 use crate::leaders::with_witness;
 use anyhow::{Result, bail};
