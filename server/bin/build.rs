@@ -1,5 +1,5 @@
-//! Finds the commit and the level of optimization for `--version`, and links the check of the
-//! processor, `processor.c`, into the binaries for Linux on x86-64.
+//! Finds the commit and the level of optimization for `--version`, and links the code that runs
+//! before `main` into the binaries: `allocator.c`, and `processor.c` for Linux on x86-64.
 
 use std::env;
 use std::error::Error;
@@ -11,12 +11,16 @@ fn main() -> Result<(), Box<dyn Error>> {
     let given = env::var("SOURCE_COMMIT").ok().filter(|commit| !commit.is_empty());
     println!("cargo::rustc-env=COMMIT={}", given.or_else(checked_out).as_deref().unwrap_or("unknown commit"));
     println!("cargo::rustc-env=OPTIMIZATION={}", env::var("OPT_LEVEL")?);
+    println!("cargo::rerun-if-changed=allocator.c");
     println!("cargo::rerun-if-changed=processor.c");
+    let mut build = cc::Build::new();
+    build.include(env::var("DEP_MIMALLOC_INCLUDE_DIR")?).file("allocator.c");
     if env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64" && env::var("CARGO_CFG_TARGET_OS")? == "linux" {
-        // Nothing refers to the check, so the linker would not take it from an archive.
-        for object in cc::Build::new().file("processor.c").compile_intermediates() {
-            println!("cargo::rustc-link-arg-bins={}", object.display());
-        }
+        build.file("processor.c");
+    }
+    // Nothing refers to this code, so the linker would not take it from an archive.
+    for object in build.compile_intermediates() {
+        println!("cargo::rustc-link-arg-bins={}", object.display());
     }
     Ok(())
 }

@@ -115,3 +115,14 @@ fn clients_that_do_not_read_hold_up_no_small_request_and_lose_their_memory_to_ot
     node.wait_for_log("closing a slow Redis client");
     check_peaks(&cluster);
 }
+
+#[test]
+fn a_failed_multi_of_a_tracking_client_keeps_no_keys() {
+    let scratch = Scratch::new("redis-memory-multi");
+    let cluster = start(&scratch, &[LIMIT]);
+    let connection = &mut cluster.nodes[0].redis_client();
+    expect(connection, "HELLO 3; CLIENT TRACKING ON; MULTI; NOSUCH -> -ERR…");
+    let words = [vec!["DEL".into()], vec!["k".repeat(4_000); 100]].concat();
+    (0..1_500).for_each(|_| assert_eq!(connection.call(&words).to_string(), "QUEUED"));
+    check_peaks(&cluster);
+}

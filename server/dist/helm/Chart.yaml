@@ -1,5 +1,5 @@
 apiVersion: v2
 name: meridian
 description: The nodes of one region of Meridian, a multi-master key-value store
-version: 0.2.0
-appVersion: 0.2.0
+version: 0.3.0
+appVersion: 0.3.0
