@@ -5,6 +5,9 @@
 
 DIRECTORY holds cargo's JSON messages about the programs, in `programs.json`. The time of each test
 is written to `GROUP.times` there, and the next run starts the longest tests first.
+
+The group `planted` has the tests of `promises.txt`, with the binary `planted/meridian` in
+DIRECTORY. Each must fail.
 """
 
 import json
@@ -15,13 +18,14 @@ import subprocess
 import sys
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import FrameType
 from typing import IO
 
 # The number of tests of each group that run at a time.
 JOBS = {"computing": 2, "waiting": int(os.environ.get("TEST_JOBS", "12")), "timed": 3, "quiet": 1}
+JOBS["planted"] = JOBS["waiting"]
 # Only the tests with this text in their names run. Their output is shown even if they pass.
 ONLY = os.environ.get("ONLY", "")
 # These programs neither wait nor read a clock, so they can run at the lowest priority.
@@ -32,7 +36,7 @@ SHARED = {"api", "decoders", "engine"}
 UPGRADE = "clients::previous::"
 # A test that takes longer hangs. It is killed, and fails. Computing tests get only the processor
 # time that the build and the other tests leave.
-SECONDS_MAX = {"computing": 3600, "waiting": 1200, "timed": 1200, "quiet": 1200}
+SECONDS_MAX = {"computing": 3600, "waiting": 1200, "timed": 1200, "quiet": 1200, "planted": 1200}
 # The lines in which a test, or a script that it runs, says why it has failed.
 REASON = re.compile(r"^(?:.* panicked at .*\n|\w*Error\b|\S+: Timeout ).*", re.MULTILINE)
 
@@ -45,9 +49,12 @@ class Test:
     name: str
     executable: str
     directory: Path
+    # The planted bug of the nodes, and a text of the failure that it must cause.
+    bug: str = ""
+    symptom: str = ""
 
     def __str__(self) -> str:
-        return f"{self.program}::{self.name}"
+        return f"{self.program}::{self.name}" + (f"+{self.bug}" if self.bug else "")
 
     def is_in_cargo_test(self) -> bool:
         """Returns true if `make test` has run this test already."""
@@ -56,6 +63,8 @@ class Test:
     def group(self) -> str:
         """Returns the group that runs this test."""
         function = self.name.rpartition("::")[2]
+        if self.bug:
+            return "planted"
         if function.startswith("timed_"):
             return "quiet" if function.startswith("timed_quiet_") else "timed"
         return "computing" if self.program in COMPUTING else "waiting"
@@ -86,6 +95,14 @@ def list_tests(messages: Path) -> list[Test]:
     return tests
 
 
+def with_bugs(tests: list[Test]) -> list[Test]:
+    """Returns the tests of `promises.txt`, each with its planted bug."""
+    by_name = {str(test): test for test in tests}
+    lines = Path(__file__).with_name("promises.txt").read_text().splitlines()
+    rows = [line.split(maxsplit=2) for line in lines if line.startswith(" ")]
+    return [replace(by_name[name], bug=bug, symptom=symptom) for bug, name, symptom in rows]
+
+
 def read_times(path: Path) -> dict[str, float]:
     """Returns the seconds that each test took in the last run."""
     lines = path.read_text().splitlines() if path.exists() else []
@@ -95,9 +112,12 @@ def read_times(path: Path) -> dict[str, float]:
 def start(test: Test) -> Running:
     """Starts a test in a process group of its own, which its child processes share."""
     output = tempfile.TemporaryFile()  # noqa: SIM115 (`finish` closes it)
+    binary = Path(sys.argv[1], "planted", "meridian")
+    planted = {"PLANTED_BUG": test.bug, "MERIDIAN_BIN": str(binary)} if test.bug else {}
     process = subprocess.Popen(
         [test.executable, "--exact", test.name, "--nocapture"],
         cwd=test.directory,
+        env=os.environ | planted,
         stdin=subprocess.DEVNULL,
         stdout=output,
         stderr=subprocess.STDOUT,
@@ -113,7 +133,11 @@ def finish(running: Running, status: int) -> bool:
     with running.output:
         running.output.seek(0)
         output = running.output.read().decode(errors="replace")
-    if running.process.returncode == 0 and "test result: ok. 1 passed;" in output:
+    has_passed = running.process.returncode == 0 and "test result: ok. 1 passed;" in output
+    if running.test.bug:
+        has_passed = "test result: FAILED." in output and running.test.symptom in output
+        output += f"With its planted bug, the test must fail with: {running.test.symptom}\n"
+    if has_passed:
         print(output if ONLY else "", end="", flush=True)
         return True
     print(f"---- {running.test} failed with exit code {running.process.returncode} ----\n{output}")
@@ -164,6 +188,7 @@ def main() -> int:
     directory, group = Path(sys.argv[1]), sys.argv[2]
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     tests = list_tests(directory / "programs.json")
+    tests += with_bugs(tests)
     tests = [test for test in tests if ONLY in str(test) and not test.is_in_cargo_test()]
     tests = [test for test in tests if not str(test).startswith(UPGRADE)]
     if not tests:

@@ -21,11 +21,11 @@ use crate::disk::rocks::damaged::SalvageDb;
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
 use crate::peers::{NameClaim, Vectors};
+use crate::planted::planted;
 use crate::service::Service;
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use meridian_core::base::id::{NodeId, ShardId};
-use meridian_core::base::planted::Planted;
 use meridian_core::base::shard_table::ShardRanges;
 use meridian_core::causal::delta::Delta;
 use meridian_core::causal::version_vector::VersionVector;
@@ -195,7 +195,7 @@ impl Startup {
             shards: node.published().replicas.count(),
             is_damaged,
             timeout_ms: self.timeout.as_millis() as u64,
-            planted: Planted::default(),
+            planted: planted(),
         };
         let mut bootstrap = Bootstrap::new(config, clock::mono_ms());
         let was_replaced = self.data_dir.has_mark(Mark::Replaced)?;

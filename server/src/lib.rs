@@ -7,9 +7,10 @@
 //!
 //! The modules are listed in reading order: each uses only those above it.
 
-// -- decoders, for tests and fuzzers --------------------------------------------------------------
+// -- for tests and fuzzers ------------------------------------------------------------------------
 #[cfg(any(test, fuzzing))]
 pub mod decoder;
+mod planted;
 
 // -- storage --------------------------------------------------------------------------------------
 mod file_limit;

@@ -33,6 +33,7 @@ mod manual;
 mod members;
 mod monitoring;
 mod openapi;
+mod order;
 mod pins;
 mod placement;
 mod placement_moves;

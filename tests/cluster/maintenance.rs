@@ -67,8 +67,9 @@ fn a_node_hands_its_writes_over_and_is_ready_only_with_those_that_it_has_missed(
     assert!(cluster.nodes[0].terminate()?.success());
     cluster.nodes[2].restart()?;
     for node in &cluster.nodes[1..] {
-        assert_eq!(node.get("/v1/kv/t/session")?.status, 404, "at {}", node.name());
-        assert_eq!(node.get("/v1/kv/t")?.json()["keys"].as_array().map(Vec::len), Some(20));
+        let session = node.get("/v1/kv/t/session")?.status;
+        let keys = node.get("/v1/kv/t")?.json()["keys"].as_array().map(Vec::len);
+        assert_eq!((session, keys), (404, Some(20)), "{} is ready without some writes", node.name());
     }
 
     cluster.cut_off(2)?;

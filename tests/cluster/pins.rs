@@ -69,6 +69,25 @@ fn counts(cluster: &Cluster) -> Result<(usize, String)> {
 }
 
 #[test]
+fn an_increment_and_a_push_count_once_at_whichever_nodes_they_are_repeated() -> Result<()> {
+    let scratch = Scratch::new("pins-once");
+    let cluster = start(&scratch)?;
+    let pin = pin_of(&cluster.nodes[0].get("/v1/kv/b/jobs")?);
+    for (key, body, right) in
+        [("n", r#"{"op":"increment"}"#, "1"), ("jobs", r#"{"op":"push","value":7}"#, "[7]")]
+    {
+        let target = format!("/v1/kv/b/{key}?consistency=all&timeout=60s");
+        let write = KeyedWrite::new(&target, body);
+        for node in cluster.nodes.iter().chain(&cluster.nodes[..1]) {
+            let status = write.send(node, &pin)?.status;
+            let read = node.get(&target)?.text();
+            assert_eq!((status, read.as_str()), (200, right), "a repeat at {} counts again", node.name());
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn only_the_pinned_node_applies_a_write_and_any_holder_answers_its_repeat() -> Result<()> {
     let scratch = Scratch::new("pins");
     let mut cluster = start(&scratch)?;

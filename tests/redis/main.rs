@@ -11,6 +11,7 @@ mod events;
 mod faults;
 mod groups;
 mod handover;
+mod history;
 mod homes;
 mod import;
 mod input;

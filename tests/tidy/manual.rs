@@ -56,6 +56,23 @@ fn each_guide_begins_with_an_example() {
 }
 
 #[test]
+fn each_promise_names_a_test_that_a_planted_bug_makes_fail() {
+    let (page, table) = (read("docs/promises.md"), read("tests/promises.txt"));
+    let table = table.replace("\n  ", " ");
+    let mut rows = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    for promise in page.split("\n**").skip(1) {
+        let row = rows.next().unwrap_or_else(|| panic!("no planted bug breaks {promise:.60}"));
+        let (before, tests) = row.split_once("::").expect("a test");
+        let [program, _bug, words] = Vec::from_iter(before.rsplitn(3, ' '))[..] else { panic!("{row}") };
+        assert!(promise.starts_with(words), "the next promise is not `{words}`: {promise:.60}");
+        let module = tests.split_once("::").map_or(program, |(module, _)| module);
+        let checks = promise.split_once("Check:").expect("a promise has a check").1;
+        assert!(checks.contains(&format!("/{module}")), "`{words}` does not name the test {module}");
+    }
+    assert_eq!(rows.next(), None, "no such promise");
+}
+
+#[test]
 fn the_glossary_is_short() {
     let page = read("docs/concepts.md");
     let (_, glossary) = page.split_once("\n## Glossary\n").expect("the page has a glossary");

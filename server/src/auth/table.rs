@@ -10,10 +10,12 @@
 
 use super::grant::{Grant, SecretHash, check_name};
 use crate::node::published::Published;
+use crate::planted::planted;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::name::{Bucket, ContentType, Key};
+use meridian_core::base::planted::Bug;
 use meridian_core::causal::version_vector::VersionVector;
 use meridian_core::node::{Operation, Request};
 use meridian_core::query::listing::{Entry, ListedKey, ListedValue, Query};
@@ -53,6 +55,9 @@ impl GrantTable {
     pub(super) fn reload(&self, published: &Published) -> Result<GrantTable, Failure> {
         let vector = published.replicas.system().vector.clone();
         let mut table = GrantTable { vector, ..GrantTable::default() };
+        if planted().has(Bug::TokenKept) {
+            table.grants.clone_from(&self.grants);
+        }
         for grant in stored(published)? {
             if grant.revocations == revocations(published, &grant.name)? {
                 let known = self.grants.get(&grant.hash).cloned();

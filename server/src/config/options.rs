@@ -1,7 +1,9 @@
 //! The table of a node's options. The command line, the `MERIDIAN_*` variables and the config file
 //! are all derived from it, so each of them has every option.
 
+use crate::planted::planted;
 use clap::{Arg, ArgAction};
+use meridian_core::base::planted::Bug;
 
 /// Prefix of an option's variable: `http` is `MERIDIAN_HTTP`.
 pub(super) const VARIABLE_PREFIX: &str = "MERIDIAN_";
@@ -66,7 +68,8 @@ impl OptionSpec {
 
     /// Returns the name that the option had in an earlier release.
     pub(super) fn former_name(&self) -> Option<&'static str> {
-        FORMER_NAMES.into_iter().find(|(_, name)| *name == self.name).map(|(former, _)| former)
+        let names = FORMER_NAMES.into_iter().find(|(_, name)| *name == self.name);
+        names.map(|(former, _)| former).filter(|_| !planted().has(Bug::FormerNameUnknown))
     }
 
     /// Returns the option's definition for the command line.

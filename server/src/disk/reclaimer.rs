@@ -10,6 +10,8 @@
 use super::data_dir::DataDir;
 use super::rocks::old_epochs::NeededEpoch;
 use super::rocks::{Rocks, SpaceUsage};
+use crate::planted::planted;
+use meridian_core::base::planted::Bug;
 use meridian_core::store::storage::{Space, StorageError};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -176,7 +178,9 @@ impl Reclaiming {
             "erase-after needs {needed_bytes} free bytes"
         );
         self.rocks.flush()?;
-        ERASED_SPACES.into_iter().for_each(|space| self.rocks.compact(space));
+        if !planted().has(Bug::TablesNotRewritten) {
+            ERASED_SPACES.into_iter().for_each(|space| self.rocks.compact(space));
+        }
         self.erasure = Some((step, began + step));
         if began.elapsed() > step {
             let time = began.elapsed();

@@ -6,11 +6,11 @@ use super::route::{Resource, RestoreAction};
 use super::routes::watch;
 use crate::auth::audit::{self, AUDIT, REQUEST, loggable};
 use crate::auth::{Caller, Right};
+use crate::planted::planted;
 use hyper::header::{AUTHORIZATION, HeaderMap};
 use hyper::{Method, StatusCode};
 use meridian_api::error::Code;
 use meridian_core::base::logged_path::loggable_path;
-use meridian_core::base::planted::Planted;
 use std::net::SocketAddr;
 use std::time::Instant;
 
@@ -152,7 +152,7 @@ impl Logged<'_> {
         let client = self.client.map(tracing::field::display);
         let caller = self.caller;
         let method = || loggable(self.method.as_str());
-        let path = || loggable(loggable_path(self.path, Planted::default()));
+        let path = || loggable(loggable_path(self.path, planted()));
         let status = result.map_or_else(|error| error.problem.status, |status| status.as_u16());
         if let (Err(error), 401 | 403 | 429) = (result, status)
             && let Some(skipped) = audit::count_refusal()

@@ -3,10 +3,10 @@
 use crate::auth::Caller;
 use crate::auth::audit::loggable;
 use crate::load::{Load, SHOWN_KEY_BYTES_MAX, SlowRequest};
+use crate::planted::planted;
 use hyper::Method;
 use meridian_api::batch::BATCH;
 use meridian_core::base::logged_path::loggable_path;
-use meridian_core::base::planted::Planted;
 use percent_encoding::percent_decode_str;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) fn count(
     }
     if name.is_some() || path == BATCH {
         load.offer(time, || {
-            let name = loggable_path(path, Planted::default()).strip_prefix("/v1/kv/");
+            let name = loggable_path(path, planted()).strip_prefix("/v1/kv/");
             let mut parts = name.into_iter().flat_map(|name| name.splitn(2, '/')).map(shown);
             SlowRequest {
                 protocol: "http".into(),

@@ -24,9 +24,11 @@ use crate::node::replies::{Answered, PendingReply, Replies, ReplyRouter};
 use crate::node::stalls::Stalls;
 use crate::node::turn_queue::QueueShare;
 use crate::node::writer::BatchWriter;
+use crate::planted::planted;
 use anyhow::Context as _;
 use arc_swap::ArcSwap;
 use meridian_core::base::id::NodeId;
+use meridian_core::base::planted::Bug;
 use meridian_core::message::Message;
 use meridian_core::node::{Output, Reply};
 use meridian_core::strong::StrongAnswer;
@@ -221,6 +223,9 @@ impl Committer {
     }
 
     fn sync(&self, version: u64) -> anyhow::Result<()> {
+        if planted().has(Bug::AnsweredUnsynced) {
+            return Ok(());
+        }
         let began = Instant::now();
         self.rocks.sync_wal()?;
         let took = began.elapsed();

@@ -6,6 +6,7 @@ use crate::identity::Bundle;
 use crate::node::clock;
 use crate::node::handle::NodeHandle;
 use crate::peers::{self, CallStream};
+use crate::planted::planted;
 use crate::service::ServiceLimits;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::OriginId;
@@ -50,6 +51,7 @@ pub(super) fn core_config(config: &Config, bundle: &Bundle, disk: &DiskNumber, j
         scrub_interval_ms: config.scrub_interval.as_millis() as u64,
         expiry_grace_ms: config.expiry_grace.as_millis() as u64,
         strong: StrongLimits { store_bytes_max: config.strong_bytes_max, ..StrongLimits::default() },
+        planted: planted(),
         ..node::Config::default()
     }
 }

@@ -1,5 +1,5 @@
-//! Planted bugs: each breaks one rule on purpose, and the model's schedules and the simulator must
-//! notice it.
+//! Planted bugs: each breaks one rule on purpose, and the model's schedules, the simulator or a
+//! test with processes must notice it.
 //!
 //! The switch is a value in the node's configuration, so nodes in one process can have different
 //! bugs. Without the feature `planted-bugs` there is no switch, and `Planted::has` is always
@@ -8,9 +8,21 @@
 /// True in builds with the feature `planted-bugs`. Such a binary is for tests only.
 pub const PLANTED_BUGS: bool = cfg!(feature = "planted-bugs");
 
-/// A planted bug. Each breaks one rule that no assertion enforces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Bug {
+/// Declares the bugs, and lists them.
+macro_rules! bugs {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// A planted bug. Each breaks one rule that no assertion enforces.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Bug {
+            $($(#[$doc])* $name,)*
+        }
+
+        #[cfg(feature = "planted-bugs")]
+        const ALL: &[Bug] = &[$(Bug::$name,)*];
+    };
+}
+
+bugs! {
     /// Replication: applies a delta before the deltas that its author had seen.
     NoCausalGate,
     /// Replication: a removal deletes all that its receiver has, instead of what its author had
@@ -263,6 +275,24 @@ pub enum Bug {
     AbsenceAnswered,
     /// Durability: accepts deltas of other nodes without enough free disk space.
     RoomIgnored,
+    /// Durability: the server answers before it has written and synced its log.
+    AnsweredUnsynced,
+    /// Watches: one that is resumed begins at the end of the log.
+    ResumedAtEnd,
+    /// Homes: each node runs the Redis commands of its own clients.
+    HomeNotShared,
+    /// News of keys: the changes of other nodes have none.
+    RemoteChangeUntold,
+    /// Erasure: the tables are not rewritten.
+    TablesNotRewritten,
+    /// Tokens: a node keeps those that it has once known.
+    TokenKept,
+    /// Backups: an increment does not name the deleted keys.
+    DeletionOmitted,
+    /// Migration: the policies of buckets are not written again.
+    PoliciesDropped,
+    /// Options: the names of earlier releases are unknown.
+    FormerNameUnknown,
 }
 
 /// The planted bug of a node, if it has one.
@@ -279,15 +309,27 @@ impl Planted {
         Planted { bug: Some(bug) }
     }
 
+    /// Plants the bug with this name, like `NoCausalGate`; `None` if there is no such bug.
+    #[cfg(feature = "planted-bugs")]
+    pub fn named(name: &str) -> Option<Self> {
+        ALL.iter().find(|bug| alloc::format!("{bug:?}") == name).map(|bug| Planted::bug(*bug))
+    }
+
+    /// Returns `None`: this build has no planted bugs.
+    #[cfg(not(feature = "planted-bugs"))]
+    pub fn named(_name: &str) -> Option<Self> {
+        None
+    }
+
     /// Returns true if the node has this bug.
     #[cfg(feature = "planted-bugs")]
-    pub(crate) fn has(self, bug: Bug) -> bool {
+    pub fn has(self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 
     /// Returns false: this build has no planted bugs.
     #[cfg(not(feature = "planted-bugs"))]
-    pub(crate) const fn has(self, _bug: Bug) -> bool {
+    pub const fn has(self, _bug: Bug) -> bool {
         false
     }
 }

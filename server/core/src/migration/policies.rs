@@ -9,6 +9,7 @@ use crate::base::hlc::Hlc;
 use crate::base::id::{Dot, OriginId};
 use crate::base::name::{Bucket, Key};
 use crate::base::path::Path;
+use crate::base::planted::Bug;
 use crate::causal::delta::{self, Change, Delta, Effect};
 use crate::causal::version_vector::VersionVector;
 use crate::node::Config;
@@ -28,7 +29,10 @@ pub(super) fn move_to_system_shard(
     batch: &mut Batch,
 ) -> Result<(), StorageError> {
     let mut origins = Origins::load(disk)?;
-    let changes = take(disk, &origins, config, batch)?;
+    let mut changes = take(disk, &origins, config, batch)?;
+    if config.planted.has(Bug::PoliciesDropped) {
+        changes.clear();
+    }
     rows::put_applied(batch, rows::get_applied(disk)?.wrapping_add(changes.len() as u64));
     let hlc = Hlc::default();
     let mut bytes = Vec::new();

@@ -3,11 +3,11 @@
 use super::strong;
 use super::survey::{Survey, coordinates, node};
 use crate::peers::StatusDetails;
+use crate::planted::planted;
 use crate::service::state::Service;
 use meridian_api::cluster::{Link, Member};
 use meridian_core::base::id::NodeId;
 use meridian_core::base::placement_name::PlacementName;
-use meridian_core::base::planted::Planted;
 use meridian_core::cluster::health::{HealthView, LinkHealth, NodeHealth, Problem, Standing};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -44,7 +44,7 @@ impl Service {
             shards: self.shards,
             nodes: survey.members.iter().map(answer).collect(),
             rivals: self.node.membership().rivals().iter().copied().collect(),
-            planted: Planted::default(),
+            planted: planted(),
         };
         let of_strong = strong::problems(survey, view.has_coordinator_elsewhere());
         view.problems().into_iter().chain(of_strong).collect()

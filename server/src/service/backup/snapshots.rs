@@ -2,10 +2,12 @@
 //! changed since a position.
 
 use super::lines::PartLines;
+use crate::planted::planted;
 use crate::saved::line::ExportLine;
 use crate::saved::position::PartPosition;
 use crate::saved::vector::PartVector;
 use meridian_core::base::id::{Dot, OriginId};
+use meridian_core::base::planted::Bug;
 use meridian_core::query::dump::{self, DumpEnd};
 use meridian_core::query::feed::FeedSource;
 use meridian_core::query::increment::{ChangedNames, changed_names};
@@ -43,7 +45,8 @@ impl PartReader {
         let dumped = match changed {
             None => dump::shard(rows, reach.vector, now, shard, has_databases, &mut |it| lines.value(it)),
             Some(changed) => changed.iter().try_for_each(|(bucket, key)| {
-                if dump::key(source, has_databases, bucket, key, &mut |it| lines.value(it))? {
+                let exists = dump::key(source, has_databases, bucket, key, &mut |it| lines.value(it))?;
+                if exists || planted().has(Bug::DeletionOmitted) {
                     return Ok(());
                 }
                 lines.deleted(bucket, key).continue_value().ok_or(DumpEnd::Stopped)

@@ -11,11 +11,13 @@
 use super::view::Duties;
 use crate::node::clock;
 use crate::peers::{PEER_SILENCE_MAX, Settlement};
+use crate::planted::planted;
 use crate::service::local;
 use crate::service::state::Service;
 use futures_util::future::join;
 use meridian_core::base::id::{NodeId, ShardId};
-use meridian_core::cluster::homes::{Fitness, HomeRanking, HomeView, Takeover};
+use meridian_core::base::planted::Bug;
+use meridian_core::cluster::homes::{Fitness, HomeRanking, HomeScope, HomeView, Takeover};
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::atomic::Ordering;
@@ -156,7 +158,7 @@ impl Service {
         let mut ranking = HomeRanking {
             own: self.peers.own(),
             region: self.state.region.clone(),
-            scope: self.state.home_scope,
+            scope: if planted().has(Bug::HomeNotShared) { HomeScope::Node } else { self.state.home_scope },
             shards: self.shards,
             map,
             reached: self.peers.reached(),

@@ -1,6 +1,7 @@
 //! A watcher that is behind, and reads the delta log by itself.
 
 use crate::node::published::{Published, ReplicaTable};
+use crate::planted::planted;
 use crate::service::error::ServiceError;
 use crate::service::reply::{ChangedKey, key_bytes};
 use crate::service::request::{Consistency, ShardSet};
@@ -10,6 +11,7 @@ use meridian_api::error::Code;
 use meridian_api::session::Session;
 use meridian_core::base::expiry::ClusterTime;
 use meridian_core::base::id::{Dot, OriginId, ShardId};
+use meridian_core::base::planted::Bug;
 use meridian_core::query::feed::{FeedPosition, KeyChange, Progress, Resumed, Selection};
 use meridian_core::query::listing::{self, ListedValue};
 use meridian_core::types::{Failure, Refusal, View};
@@ -55,6 +57,7 @@ fn find(
     shards: &ShardSet,
     cursor: Option<&Session>,
 ) -> Result<Option<Positions>, Failure> {
+    let cursor = cursor.filter(|_| !planted().has(Bug::ResumedAtEnd));
     let mut positions = Vec::new();
     for shard in shards.iter().copied() {
         // A position does not depend on the time.

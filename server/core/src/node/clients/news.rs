@@ -189,7 +189,8 @@ impl NewsLog {
             self.event(shard, database, key, "expired");
         }
         let is_purge = effects.iter().all(|(_, effect)| matches!(effect, Effect::Drop { .. }));
-        if is_purge || !is_of_command && before.outline.is_none() && outline.is_none() {
+        let stays_absent = before.outline.is_none() && outline.is_none();
+        if is_purge || !is_of_command && (stays_absent || self.planted.has(Bug::RemoteChangeUntold)) {
             return Ok(());
         }
         self.changed(shard, database, key, Some(delta.dot));
