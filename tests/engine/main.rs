@@ -11,6 +11,7 @@ mod costs;
 mod databases;
 mod documents;
 mod elements;
+mod events;
 mod expiry;
 mod groups;
 mod health;

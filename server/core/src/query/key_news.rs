@@ -68,6 +68,8 @@ impl KeyNews {
 pub(crate) struct KeyEnds {
     /// The end of its oldest generation.
     pub(crate) hides_from: Option<ClusterTime>,
+    /// The generation below which everything is hidden.
+    pub(crate) floor: Generation,
     /// The oldest generation that shows, and its end.
     pub(crate) oldest: Option<Generation>,
     pub(crate) next: Option<ClusterTime>,
@@ -84,7 +86,7 @@ impl KeyEnds {
         let shown = head.payloads().filter(|it| it.head.is_some() && it.generation >= floor).count();
         let oldest = head.live_generations(source.now).min();
         let next = latest(head.payloads().filter(|it| Some(it.generation) == oldest));
-        Ok(KeyEnds { hides_from: head.hides_from(), oldest, next, expiry: head.expiry(), shown })
+        Ok(KeyEnds { hides_from: head.hides_from(), floor, oldest, next, expiry: head.expiry(), shown })
     }
 }
 
@@ -128,9 +130,11 @@ impl KeyOutline {
         ends: [KeyEnds; 2],
     ) -> [Option<&'static str>; 2] {
         // A time to live from elsewhere can bring back what has expired here, or end a part of the
-        // key. A deletion kills a sibling that shows, and a purge does not.
+        // key. A deletion kills a sibling that shows, and a purge does not. Members whose sibling
+        // is gone are lost when the floor rises.
         let has_gained = before.is_none() || ends[1].oldest < ends[0].oldest;
-        let has_lost = ends[1].oldest > ends[0].oldest || ends[1].shown < ends[0].shown;
+        let has_lost =
+            ends[1].oldest > ends[0].oldest || ends[1].shown < ends[0].shown || ends[1].floor > ends[0].floor;
         let content = match self.plain_type {
             PlainType::Bounded if before.is_some_and(|before| before.stock == self.stock) => None,
             plain_type => content_event(plain_type, change)
