@@ -182,6 +182,9 @@ fn a_document_is_written_back_without_inventing_numbers_or_undoing_edits() {
     assert_eq!(bench.with("POST", "/v1/batch", &[], batch.to_string()).json()["results"][0]["status"], 200);
     bench.post(TYPED, r#"{"op":"set","path":["",""],"value":5}"#, r#"{"changed":1}"#);
     assert_eq!(bench.get(&format!("{DOCUMENT}?path=//")).text(), "5");
+    let set = json!({"op": "set", "path": [""], "value": 6});
+    let batch = json!({"ops": [{"bucket": "app", "key": "d", "type": "json", "ops": [set]}]});
+    assert_eq!(bench.with("POST", "/v1/batch", &[], batch.to_string()).json()["results"][0]["status"], 200);
     bench.post(DOCUMENT, r#"{"op":"remove","path":[""],"type":"json"}"#, r#"{"changed":1}"#);
     bench.reads(DOCUMENT, "json", r#"{"city":"b","credit":97,"name":"b"}"#);
 }

@@ -198,7 +198,9 @@ fn an_update_writes_only_what_differs_and_only_where_nothing_has_changed() {
         "d",
         [r#"{"city":"b","id":10769150350006150715113082367,"l":[1,7,1,1],"name":null,"price":19.990}"#],
     );
-    edit(lab, 0, &update("1.076915035000615e+28", "5"));
+    // The rounded id could be that of another item.
+    assert_eq!(refusal(lab, 0, &update("1.076915035000615e+28", "5"), None), Refusal::PlaceChanged);
+    edit(lab, 0, "update id 10769150350006150715113082367 5");
     edit(lab, 0, r#"update l/1 7 -; update name null -; update new - {"a":[]}; update price 19.99 1"#);
     lab.reads("d", [r#"{"city":"b","id":5,"l":[1,1,1],"new":{"a":[]},"price":1}"#]);
     lab.write(0, "d", Write::Delete);

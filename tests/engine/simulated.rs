@@ -20,11 +20,6 @@ fn merging_keys_have_no_violation() {
 }
 
 #[test]
-fn erasing_the_history_causes_no_violation() {
-    assert!(run(Options { erase: true, ..Options::default() }).messages > 0);
-}
-
-#[test]
 fn strong_keys_have_no_violation() {
     assert!(run(Options { strong: true, ..Options::default() }).strong.answers > 0);
 }

@@ -99,10 +99,12 @@ impl ClusterClock {
         membership: &Membership,
     ) {
         // After a long pause of this node, the clocks in the waiting reports would all agree.
-        if now.mono_ms.saturating_sub(asked_ms) > WRONG_MS / 2 {
+        let round_trip_ms = now.mono_ms.saturating_sub(asked_ms);
+        if round_trip_ms > WRONG_MS / 2 {
             return;
         }
-        self.leads.insert(peer, lead(now, wall_ms));
+        let lead_ms = heard_lead(self.leads.get(&peer).copied(), lead(now, wall_ms), round_trip_ms);
+        self.leads.insert(peer, lead_ms);
         self.agree(now, membership);
     }
 
@@ -149,6 +151,12 @@ impl ClusterClock {
         let ahead_ms = self.lead_ms.saturating_sub(lead_ms);
         assert!((0..=AGREEMENT_MS).contains(&ahead_ms), "the time is {ahead_ms} ms ahead of its source");
     }
+}
+
+/// Returns the lead of a peer's clock after a report that shows `least_ms`. The peer has read its
+/// clock at some time during the round trip, so a late report is no sign that it has gone back.
+fn heard_lead(known_ms: Option<i64>, least_ms: i64, round_trip_ms: u64) -> i64 {
+    known_ms.unwrap_or(least_ms).clamp(least_ms, least_ms.saturating_add_unsigned(round_trip_ms))
 }
 
 /// Returns the time on which a majority of `members` clocks agree.
@@ -217,6 +225,14 @@ mod tests {
         assert_eq!(disagreement_ms(now, 95_000, 100), Some(-4_900));
         assert_eq!(disagreement_ms(now, 95_000, 6_000), None);
         assert_eq!(disagreement_ms(now, 101_500, 0), None);
+    }
+
+    #[test]
+    fn a_report_that_has_waited_turns_no_clock_back() {
+        assert_eq!(heard_lead(Some(500), -7_500, 8_050), 500, "this node was paused for 8 s");
+        assert_eq!(heard_lead(Some(500), -7_500, 50), -7_450, "the clock was set back");
+        assert_eq!(heard_lead(Some(500), 9_000, 8_050), 9_000, "or forward");
+        assert_eq!(heard_lead(None, 70, 50), 70);
     }
 
     #[test]

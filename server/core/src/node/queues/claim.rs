@@ -1,8 +1,7 @@
 //! A node's attempt to be the home, from its first request until it gives the promises back.
 //!
 //! ```text
-//!   Candidate -- a majority has promised --> TakingOver -- has their writes --> Serving -->
-//!   Leaving
+//!   Candidate -- most have promised --> TakingOver -- has their writes --> Serving --> Leaving
 //! ```
 //!
 //! A claim whose promises run out has ended. So no other node was the home during a claim.

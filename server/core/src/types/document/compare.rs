@@ -21,7 +21,8 @@ const COMPARISONS_MAX: usize = 1 << 20;
 pub(super) enum Numbers {
     /// As exact decimals: `1.0` is `1`, and no digit is lost.
     Exact,
-    /// As doubles, which is all that JavaScript can send back.
+    /// As doubles, which is all that most languages can send back of a fraction. An integer keeps
+    /// its digits, or two ids of 64 bits would count as one.
     Double,
 }
 
@@ -75,7 +76,9 @@ fn joined(first: u128, second: u128) -> u128 {
 /// Returns the one text of all numbers with this value; `None` for `true`, `false` and `null`.
 fn canonical_number(text: &str, numbers: Numbers) -> Option<String> {
     let double: f64 = text.parse().ok()?;
-    if let Numbers::Double = numbers {
+    // A double is printed with the fewest digits that tell it from its neighbours.
+    let is_double = || text.contains(['.', 'e', 'E']) || format!("{double}") == text;
+    if matches!(numbers, Numbers::Double) && is_double() {
         // The sum turns -0 into 0.
         return Some(format!("{:x}", (double + 0.0).to_bits()));
     }
@@ -249,7 +252,10 @@ mod tests {
             (r#"{"a":1,"b":[true,"é"]}"#, r#"{"b":[true,"\u00e9"],"a":1.0}"#, [true, true]),
             (r#"{"a":1,"a":2}"#, r#"{"a":2}"#, [true, true]),
             ("[19.990,-0,1e2]", "[1999e-2,0.0,100]", [true, true]),
-            ("10769150350006150715113082367", "1.076915035000615e+28", [false, true]),
+            ("0.10000000000000000555", "0.1", [false, true]),
+            ("1e19", "10000000000000000000", [true, true]),
+            ("1234567890123456789", "1234567890123456790", [false, false]),
+            ("1234567890123456789", "1234567890123456800", [false, false]),
             ("[1,2]", "[2,1]", [false, false]),
             ("[[1],2]", "[[1,2]]", [false, false]),
             (r#"{"a":"b"}"#, r#"{"b":"a"}"#, [false, false]),
