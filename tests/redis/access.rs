@@ -5,6 +5,7 @@ use meridian_harness::redis_server::program;
 use meridian_harness::resp::{Connection, encode_line};
 use meridian_harness::{Cluster, NodeProcess, Program, Scratch, ports};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::slice;
 use std::time::{Duration, Instant};
 
@@ -225,4 +226,28 @@ fn the_port_takes_tls_and_can_require_it() {
     let reply = plain.say("INCR k");
     assert!(reply.starts_with('-') && reply.contains("TLS") && plain.is_closed(), "{reply}");
     assert_eq!(increment.run().unwrap(), "3\n");
+}
+
+/// The examples of the fuzzer have every command.
+#[test]
+fn a_token_that_may_only_write_gets_no_stored_text() {
+    let scratch = Scratch::new("redis-write-only");
+    let node = &start(&scratch, &["--shards=1"]).nodes[0];
+    let secret = issue(node, &json!({"name": "writer", "allow": ["write"], "buckets": ["*"]}));
+    let mut writer = Connection::open(node.redis());
+    repeat_until(&mut writer, &format!("AUTH {secret}"), "OK");
+    let mut telling = BTreeSet::new();
+    for example in include_str!("../kit/decoders/commands.txt").split("\n\n") {
+        expect(&mut writer, "SELECT 0; FLUSHDB");
+        for line in example.lines().filter(|line| !line.starts_with("EVAL")) {
+            writer.send(format!("{line}\r\n").as_bytes()).unwrap();
+            let reply = writer.receive().unwrap().to_string();
+            if !reply.starts_with('-') && reply.contains('"') {
+                telling.extend(line.split(' ').next());
+            }
+        }
+    }
+    // These read no key, or answer with the result of their own write, as INCR does.
+    let own = ["ECHO", "HINCRBYFLOAT", "INCRBYFLOAT", "JSON.NUMINCRBY", "TIME", "XADD", "ZADD", "ZINCRBY"];
+    assert_eq!(telling, own.into());
 }

@@ -222,7 +222,10 @@ fn a_token_hears_only_of_its_keys_and_only_an_administrator_removes_classes() {
     expect_events(&mut wide, "0:secret set, 0:app/k set");
     administer(node, "DELETE", "/v1/tokens/app", "");
     expect(&mut owner, "SET app/k 2");
-    assert!(narrow.receive().is_ok_and(|it| it.to_string().starts_with("-NOAUTH")) || narrow.is_closed());
+    while let Ok(reply) = narrow.receive() {
+        assert!(reply.to_string().starts_with("-NOAUTH"), "{reply}");
+    }
+    assert!(narrow.is_closed());
 
     cluster.nodes[0].kill().unwrap();
     cluster.nodes[0].restart().unwrap();

@@ -203,3 +203,15 @@ fn timed_a_million_tracked_keys_stay_within_the_least_memory_and_more_drop_the_c
     println!("the node has taken {} MiB", peak >> 20);
     assert!(peak < node.metric("meridian_memory_max_bytes").unwrap());
 }
+
+#[test]
+fn a_connection_gets_no_push_after_reset() {
+    let scratch = Scratch::new("redis-tracking-reset");
+    let cluster = start(&scratch, &["--shards=4"]);
+    for _ in 0..5 {
+        let mut cache = track(cluster.nodes[0].redis_client(), "ON BCAST");
+        cache.send(&["SET z 1", "RESET", "BLPOP none 0.6"].map(encode_line).concat()).unwrap();
+        while cache.receive().unwrap().to_string() != "RESET" {}
+        assert_eq!(cache.receive().unwrap().to_string(), "*nil");
+    }
+}

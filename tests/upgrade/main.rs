@@ -8,7 +8,8 @@ mod redis;
 
 use anyhow::{Result, ensure};
 use load::Load;
-use meridian_harness::{Cluster, NodeProcess, Program, Scratch, binary, wait_until};
+use meridian_harness::resp::Frame;
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, binary, eventually, wait_until};
 use meridian_tests::{released, transcript};
 use serde_json::{Value as Json, json};
 use std::path::{Path, PathBuf};
@@ -289,6 +290,12 @@ fn restore_in_previous_release(source: &NodeProcess, directory: &Path) -> Result
     let backup = directory.join("backup");
     source.cli(&["backup", "--without-tokens", "--to"]).arg(&backup).run()?;
     let restore = Program::new(previous()).args(["restore", "--endpoint", &cluster.nodes[0].url()]);
+    // It would restore the full backup of a chain, and miss the increments.
+    let chains = directory.join("chains");
+    let switched = NodeProcess::start(&directory.join("switched"), &[])?;
+    eventually(|| switched.cli(&["backup", "--full-every=1h", "--to"]).arg(&chains).run())?;
+    let chain = fs::read_dir(chains)?.next().expect("a chain")?.path();
+    restore.clone().arg("--from").arg(chain).output()?.assert_exit(1, "version");
     restore.arg("--from").arg(&backup).run()?;
     ensure!(cluster.request(0, "GET", "/v1/kv/retried/a", "")?.text() == "1");
     cluster.request(0, "GET", "/v1/kv/strong.load/count", "").map(drop)
@@ -312,4 +319,25 @@ fn retry(node: &NodeProcess, key: &str) -> Result<()> {
 fn wait_for(nodes: &[NodeProcess], field: &str, expected: &Json) -> Result<()> {
     let is_so = |status: &Json| status.pointer(field) == Some(expected);
     nodes.iter().try_for_each(|node| node.wait_status(is_so).map(drop))
+}
+
+#[test]
+fn each_command_that_the_previous_release_lacks_waits_for_the_switch() -> Result<()> {
+    let scratch = Scratch::new("upgrade-commands");
+    let start = |name: &str, binary: &Path, options: &[&str]| {
+        Cluster::build(&scratch.path().join(name)).binary(binary).nodes(1).redis().options(options).start()
+    };
+    let clusters = [start("old", &previous(), &[])?, start("new", binary(), &[HOLD])?];
+    let [mut old, mut new] = clusters.each_ref().map(|cluster| cluster.nodes[0].redis_client());
+    let (known, all) = (old.ask("COMMAND LIST"), new.ask("COMMAND LIST"));
+    // This one is never passed on to a home.
+    let is_new = |name: &&Frame| !known.items().contains(name) && name.text() != "sunsubscribe";
+    let names = Vec::from_iter(all.items().iter().filter(is_new).map(Frame::text));
+    ensure!(names.contains(&"sort".into()), "{names:?}");
+    for name in names {
+        let arity: i8 = new.ask(&format!("COMMAND INFO {name}")).items()[0].items()[1].to_string().parse()?;
+        let reply = new.say(&format!("{name}{}", " 0".repeat(usize::from(arity.unsigned_abs()) - 1)));
+        ensure!(reply.contains("until all nodes are upgraded"), "{name}: {reply}");
+    }
+    Ok(())
 }

@@ -58,6 +58,7 @@ impl HeavyUnit {
         };
         // Of equal ones, `max_by_key` takes the last.
         let named = commands.iter().rev().filter(|command| command.spec().writes()).max_by_key(weight)?;
+        let named = named.with_script(commands).ok()?;
         let prefix = if commands.len() > 1 { "MULTI with " } else { "" };
         let limit = limit.map(|error| match Reply::from(error.clone()) {
             Reply::Error(text) => text,

@@ -352,7 +352,7 @@ const DOCUMENTS: &[Spec] = &[
     write("json.arrappend", -4, Keys::One, json::writes::arrappend),
     write("json.arrinsert", -5, Keys::One, json::writes::arrinsert),
     read("json.arrlen", -2, Keys::One, json::reads::arrlen),
-    remove("json.arrpop", -2, Keys::One, json::writes::arrpop),
+    take("json.arrpop", -2, Keys::One, json::writes::arrpop),
     remove("json.del", -2, Keys::One, json::writes::del),
     remove("json.forget", -2, Keys::One, json::writes::del),
     read("json.get", -2, Keys::One, json::reads::get),

@@ -28,7 +28,7 @@ impl Connection<'_> {
                 self.session.reset();
                 self.pipeline.discard();
                 self.subscriptions.reset();
-                self.tracking = None;
+                self.stop_tracking();
                 vec![Reply::status("RESET")]
             }
             "subscribe" | "psubscribe" | "ssubscribe" => self.subscribe(command).await?,
@@ -109,8 +109,7 @@ impl Connection<'_> {
     async fn track(&mut self, switch: &[u8], options: TrackingOptions) -> Result<(), Error> {
         let Session { server, service, .. } = self.session;
         if switch.eq_ignore_ascii_case(b"off") {
-            self.tracking = None;
-            self.written.keep_recent(false);
+            self.stop_tracking();
             return Ok(());
         } else if !switch.eq_ignore_ascii_case(b"on") {
             return Err(Error::SYNTAX);

@@ -178,12 +178,18 @@ impl Connection<'_> {
         }
     }
 
+    /// Ends the tracking, also the push that is due after a delay.
+    pub(super) fn stop_tracking(&mut self) {
+        (self.tracking, self.link.due_push) = (None, None);
+        self.written.keep_recent(false);
+    }
+
     /// Adds the invalidations for the client's cache to the output. No job may be under way.
     pub(super) fn send_invalidations(&mut self) {
         self.link.due_push = None;
         let Some(tracking) = &mut self.tracking else { return };
         let terms = self.session.recheck().is_ok().then_some(&self.session.terms);
-        for push in tracking.take_pushes(terms, &self.written, self.pipeline.is_in_multi()) {
+        for push in tracking.take_pushes(terms, &self.written, self.pipeline.has_queued()) {
             self.link.reply(push, Protocol::Resp3);
         }
     }

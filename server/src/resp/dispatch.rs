@@ -30,7 +30,8 @@ pub(super) fn dispatch(
     }
     match name {
         // A node of the previous release does not know them.
-        "sort" | "sort_ro" | "spublish" | "ssubscribe"
+        "sort" | "sort_ro" | "spublish" | "ssubscribe" | "json.arrinsert" | "json.arrpop"
+        | "json.objkeys" | "json.objlen"
             if !session.service.node.membership().version().has_format(11) =>
         {
             return Err(NOT_SWITCHED);

@@ -231,7 +231,7 @@ impl NewsDesk<'_> {
 
     fn pass_on(&self, news: Vec<KeyNews>) {
         let (classes, has_caches) = (self.hub.classes(), self.hub.tracked.count() > 0);
-        let aliases = *self.service.node.membership().watch_aliases().borrow();
+        let aliases = self.service.node.membership().aliases();
         for KeyNews { shard, fact } in news {
             match fact {
                 KeyFact::Changed { database, key, dot } if has_caches => {

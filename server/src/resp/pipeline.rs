@@ -100,6 +100,11 @@ impl Pipeline {
         self.multi.is_some()
     }
 
+    /// True in a MULTI whose commands are still to run. One that has failed keeps none.
+    pub(super) fn has_queued(&self) -> bool {
+        self.multi.as_ref().is_some_and(|multi| !multi.has_failed)
+    }
+
     /// Returns the number of commands since MULTI.
     pub(super) fn queued(&self) -> Option<usize> {
         self.multi.as_ref().map(|multi| multi.commands.len() + multi.own.len())

@@ -221,8 +221,8 @@ impl Connection<'_> {
         let (database, units) = (self.pipeline.database(&self.session), self.pipeline.units.len());
         self.tally.open(database, &words);
         let command = Command::new(database, words).inspect(|command| self.tally.identify(command));
-        if let (Some(tracking), Ok(command)) = (&mut self.tracking, &command) {
-            tracking.note(command, self.pipeline.is_in_multi());
+        if let Some(tracking) = &mut self.tracking {
+            tracking.note(command.as_ref().ok(), self.pipeline.is_in_multi());
         }
         let has_subscriptions = self.subscriptions.count() > 0;
         match command

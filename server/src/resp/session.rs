@@ -52,7 +52,7 @@ pub(super) struct Session<'a> {
 impl<'a> Session<'a> {
     pub(super) fn new(server: &'a RedisServer, service: &'a Service, ends: Ends) -> Self {
         let caller = service.access.authenticate(None).ok();
-        let aliases = *service.node.membership().watch_aliases().borrow();
+        let aliases = service.node.membership().aliases();
         Session {
             server,
             service,

@@ -12,7 +12,7 @@ use meridian_core::base::name::Key;
 use meridian_redis::command::Command;
 use meridian_redis::error::{Error, quoted};
 use meridian_redis::reply::Reply;
-use meridian_redis::table::Action;
+use meridian_redis::table::{Action, Keys};
 use meridian_redis::terms::Terms;
 use std::collections::BTreeSet;
 use std::mem;
@@ -65,6 +65,8 @@ pub(super) struct Tracking<'a> {
 /// The keys of the commands whose replies are not known yet.
 #[derive(Default)]
 struct UnansweredKeys {
+    /// True if one of them is a flush, which drops the cache also with `NOLOOP`.
+    has_flush: bool,
     /// The hashes of those that are read, and one bit for each database of them.
     read: Vec<u64>,
     databases: u32,
@@ -209,8 +211,13 @@ impl<'a> Tracking<'a> {
         Ok(())
     }
 
-    /// Takes note of the client's next command. Of a script, the declared keys count as read.
-    pub(super) fn note(&mut self, command: &Command, is_in_multi: bool) {
+    /// Takes note of the client's next command; `None` if it is invalid. Of a script, the declared
+    /// keys count as read.
+    pub(super) fn note(&mut self, command: Option<&Command>, is_in_multi: bool) {
+        let Some(command) = command else {
+            self.is_excepted &= is_in_multi;
+            return;
+        };
         let (spec, database) = (command.spec(), command.database());
         let keys = command.keys().filter(|key| self.terms.may_read(database, key));
         let is_tracked = match self.options.mode {
@@ -219,6 +226,7 @@ impl<'a> Tracking<'a> {
             TrackingMode::Reads | TrackingMode::Broadcast => true,
         };
         if let Action::Write(_) | Action::Remove(_) = spec.action {
+            self.unanswered.has_flush |= self.options.is_noloop && spec.keys == Keys::Database;
             let keys = keys.filter(|_| !self.options.is_noloop).filter_map(|key| Key::new(key).ok());
             self.unanswered.written.extend(keys.map(|key| Invalidation { database, key, cause: None }));
         } else if is_tracked && spec.name != "watch" {
@@ -262,12 +270,13 @@ impl<'a> Tracking<'a> {
         &mut self,
         terms: Option<&Arc<Terms>>,
         written: &WrittenShards,
-        is_in_multi: bool,
+        has_queued: bool,
     ) -> Vec<Reply> {
-        let own = if is_in_multi { Vec::new() } else { mem::take(&mut self.unanswered).written };
+        let answered = if has_queued { UnansweredKeys::default() } else { mem::take(&mut self.unanswered) };
+        let own = answered.written;
         let taken = self.inbox.take();
         let has_other_rights = terms.map_or(!taken.keys.is_empty(), |terms| *terms != self.terms);
-        if taken.is_all || has_other_rights {
+        if taken.is_all || answered.has_flush || has_other_rights {
             self.terms = terms.unwrap_or(&self.terms).clone();
             self.begin_anew();
             return vec![push(Reply::Null)];

@@ -1,5 +1,6 @@
 //! Client tracking in two regions.
 
+use crate::blocking::reply;
 use crate::queue_databases::REGIONS;
 use crate::setup::{connect_all, expect, repeat_until, start};
 use anyhow::Result;
@@ -76,4 +77,28 @@ fn ask(cache: &mut Connection, command: &str) -> Result<String> {
             reply => return Ok(reply.to_string()),
         }
     }
+}
+
+#[test]
+fn a_small_flush_drops_the_cache_of_its_own_client_with_noloop() -> Result<()> {
+    let scratch = Scratch::new("reported-noloop");
+    let cluster = start(&scratch, &["--shards=4"]);
+    let [cache, writer] = &mut [(); 2].map(|()| cluster.nodes[0].redis_client());
+    expect(writer, "SET a 1");
+    expect(cache, "HELLO 3; CLIENT TRACKING ON NOLOOP; GET a; SELECT 1; GET last; SELECT 0; FLUSHDB");
+    expect(writer, "SELECT 1; SET last v");
+    assert_eq!(reply(cache), r#">["invalidate", null]"#);
+    Ok(())
+}
+
+/// redis/redis#7019: `CLIENT CACHING` outlasts the command that it is meant for.
+#[test]
+fn a_refused_command_uses_up_client_caching() -> Result<()> {
+    let scratch = Scratch::new("reported-optout");
+    let cluster = start(&scratch, &["--shards=4"]);
+    let [cache, writer] = &mut [(); 2].map(|()| cluster.nodes[0].redis_client());
+    expect(cache, "HELLO 3; CLIENT TRACKING ON OPTOUT; CLIENT CACHING NO; GET -> -ERR…; GET a; GET last");
+    expect(writer, "SET a 1; SET last 1");
+    assert_eq!(reply(cache), r#">["invalidate", ["a"]]"#);
+    Ok(())
 }

@@ -65,3 +65,24 @@ fn publish_to_shard_channels(cluster: &Cluster) {
         expect(subscriber, &format!(r#"SUNSUBSCRIBE -> {mark}["sunsubscribe", "ch", 0]; EXISTS ch -> 0"#));
     }
 }
+
+#[test]
+fn a_document_that_vanishes_with_its_last_field_has_a_del() -> Result<()> {
+    let scratch = Scratch::new("reported-json");
+    let cluster = start(&scratch, &[REGIONS[0], &format!("{} --notify-keyspace-events=Kg", REGIONS[1])]);
+    cluster.wait_healthy()?;
+    let mut sides = connect_all(&cluster);
+    expect(&mut sides[0], r#"JSON.SET j $ {"a":1}; SET last v"#);
+    cluster.wait_converged()?;
+    cluster.cut_off(1)?;
+    expect(&mut sides[0], "DEL j");
+    expect(&mut sides[1], "JSON.SET j $.b 2");
+    cluster.heal(1)?;
+    cluster.wait_converged()?;
+    let subscriber = &mut cluster.nodes[1].redis_client();
+    expect(subscriber, "PSUBSCRIBE __keyspace@0__:*");
+    expect(&mut sides[1], "JSON.DEL j $.b -> 1; EXISTS j -> 0; DEL last");
+    let event = reply(subscriber);
+    assert!(event.ends_with(r#":j", "del"]"#), "{event}");
+    Ok(())
+}

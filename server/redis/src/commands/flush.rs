@@ -14,9 +14,9 @@ use meridian_core::query::plain_key::PlainKey;
 use std::ops::ControlFlow;
 
 /// Number of keys that a flush deletes key by key.
-const FLUSH_STEP_KEYS: usize = 200;
+const FEW_KEYS_MAX: usize = 200;
 /// Number of members and fields that these keys may have.
-const FLUSH_STEP_ITEMS: u64 = 2_000;
+const FEW_ITEMS_MAX: u64 = 2_000;
 
 /// Runs FLUSHDB and FLUSHALL.
 pub(crate) fn flush(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outcome {
@@ -30,7 +30,7 @@ pub(crate) fn flush(call: &mut Call<'_>, _: &[Name], words: &[Vec<u8>]) -> Outco
     // The client's node flushes the queue databases that have aliases afterwards.
     let mut flushed = databases.clone().flat_map(|database| [database, call.aliases.resolve(database)]);
     flushed.try_for_each(|database| call.terms.check(database, b"", true))?;
-    let mut room = (FLUSH_STEP_KEYS, FLUSH_STEP_ITEMS);
+    let mut room = (FEW_KEYS_MAX, FEW_ITEMS_MAX);
     let outcome = databases.try_for_each(|database| {
         call.database = database;
         call.flushed |= 1 << database;

@@ -119,6 +119,7 @@ pub(crate) fn arrpop(call: &mut Call<'_>, keys: &[Name], words: &[Vec<u8>]) -> O
         [_, _, path, index] => (JsonPath::parse(path)?, integer(index)?),
         _ => (JsonPath::optional(words)?, -1),
     };
+    call.may_read(&keys[0])?;
     let found = call.prepare(&keys[0], PlainType::Json, |key, budget| {
         let length = length(key, &path, budget)?;
         let Some(Some(count @ 1..)) = length else { return Ok((length, None)) };
@@ -151,5 +152,9 @@ fn write(
     let path = path.steps.iter().zip(&path.indexes).map(step).collect();
     access::write(call, name, JsonOp { path, action }, Lifetime::Usual)?;
     call.notify(name, event);
+    // What a concurrent DEL has left of a document goes with its last member.
+    if call.exists_for_events(name)? == Some(false) {
+        call.notify(name, "del");
+    }
     Ok(())
 }
