@@ -183,8 +183,7 @@ fn measure(run: &mut dyn FnMut()) -> u64 {
 #[cfg_attr(not(debug_assertions), test)]
 fn heavy_no_bytes_break_a_decoder() {
     for target in decoders::all() {
-        let tally = decoders::short_run(&target, &decoders::found(target.name), MUTATIONS, &measure);
-        println!("{:18} {:7} executions, {:6} accepted", target.name, tally.executions, tally.accepted);
+        decoders::short_run(&target, &decoders::found(target.name), MUTATIONS, &measure);
     }
 }
 

@@ -47,9 +47,7 @@ mod tests {
             let target = Target { name, check, seeds, memory_per_byte };
             let found = meridian_tests::decoders::found(name);
             let mutations = if SLOW.contains(&name) { MUTATIONS / 10 } else { MUTATIONS };
-            let tally =
-                short_run(&target, &found, mutations, &|run| allocation_counter::measure(run).bytes_max);
-            println!("{name:18} {tally:?}");
+            short_run(&target, &found, mutations, &|run| allocation_counter::measure(run).bytes_max);
         }
     }
 }

@@ -5,6 +5,7 @@
 use super::caller::Caller;
 use super::grant::SECRET_PREFIX;
 use crate::node::clock;
+use meridian_core::base::name::Bucket;
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -80,8 +81,9 @@ impl Drop for Act<'_> {
 /// a script knows that, and it may not know the client.
 pub fn script_flushes(databases: u32) {
     if databases != 0 {
-        let flushed = (0..u32::BITS).filter(|database| databases & (1 << database) != 0);
-        let subject = flushed.map(|database| format!("redis-{database}")).collect::<Vec<_>>().join(",");
+        let flushed = (0..u32::BITS as u8).filter(|database| databases & (1 << database) != 0);
+        let buckets = Vec::from_iter(flushed.map(Bucket::of_database));
+        let subject = Vec::from_iter(buckets.iter().map(Bucket::as_str)).join(",");
         tracing::info!(target: AUDIT, caller = %"script", subject, outcome = "done", "flush");
     }
 }

@@ -138,7 +138,7 @@ fn ops(bytes: &[u8]) -> bool {
     if let Ok(patch) = operations::patch(None, bytes) {
         is_within(&Path::default(), &patch);
     }
-    let Ok((write, _)) = operations::parse(bytes) else { return false };
+    let Ok((write, _)) = operations::parse(bytes, None) else { return false };
     match &write {
         Write::Map(fields) => {
             assert!(fields.len() <= OPERATIONS_MAX);

@@ -4,6 +4,7 @@ use super::answer::{self, Answer, ApiError, no_content, with_body};
 use super::app::App;
 use super::consistency::SERVED_BY;
 use super::exchange::{Entrance, Exchange};
+use super::parameters;
 use super::route::{self, Resource};
 use super::routes::{
     backup, batch, buckets, cluster, contents, dashboard, inspect, kv, openapi, strong, tokens, watch,
@@ -58,7 +59,7 @@ pub(super) async fn answer(app: &App, request: Request<Incoming>, entrance: Entr
         answer.headers_mut().entry(SERVED_BY).or_insert_with(|| app.served_by.clone());
         proxies::fit_head(&parts, &mut answer);
     }
-    let may_wait = parts.uri.query().is_some_and(|query| query.split('&').any(|is| is.starts_with("wait=")));
+    let may_wait = parameters::has(parts.uri.query(), "wait");
     timing::count(&metrics.load, &exchange.caller, &parts.method, &logged, may_wait, began.elapsed());
     if !body.is_end_stream() && parts.version == Version::HTTP_2 {
         Box::pin(body::linger(&mut body)).await;

@@ -299,7 +299,7 @@ impl Membership {
 
     /// Returns the numbers that stand for queue databases at the Redis port.
     pub(crate) fn aliases(&self) -> QueueAliases {
-        self.map.load().as_ref().map(|map| map.queues.aliases).unwrap_or_default()
+        *self.aliases.borrow()
     }
 
     /// Returns a receiver of the changes of [`Membership::aliases`].

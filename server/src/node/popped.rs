@@ -29,7 +29,8 @@ struct KeptReplies {
 
 impl PoppedReplies {
     /// Keeps a reply unless it is kept already, and forgets old ones.
-    pub(crate) fn keep(&self, id: u64, reply: Vec<u8>, now_ms: u64) {
+    pub(crate) fn keep(&self, id: u64, mut reply: Vec<u8>, now_ms: u64) {
+        reply.shrink_to_fit();
         let (bytes, mut kept) = (ENTRY_BYTES + reply.capacity(), self.lock());
         if bytes <= BYTES_MAX / 2
             && let Entry::Vacant(place) = kept.by_id.entry(id)

@@ -27,7 +27,7 @@ pub mod commands;
 mod mutation;
 mod short;
 
-pub use short::{Tally, short_run};
+pub use short::short_run;
 
 /// A decoder, or several decoders for the same input.
 #[derive(Clone, Copy)]

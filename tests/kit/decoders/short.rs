@@ -9,15 +9,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 /// Maximum number of inputs to mutate. Accepted mutations are added to the seeds.
 const POOL_MAX: usize = 500;
 
-/// The result of a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// Number of inputs.
-    pub executions: u64,
-    /// Number of accepted inputs.
-    pub accepted: u64,
-}
-
 /// Runs a target on its seeds, on the inputs in `found`, and on mutations. `measure` calls its
 /// argument and returns the peak memory in bytes.
 ///
@@ -29,17 +20,14 @@ pub fn short_run(
     found: &[Vec<u8>],
     mutations: u64,
     measure: &dyn Fn(&mut dyn FnMut()) -> u64,
-) -> Tally {
-    let mut tally = Tally::default();
-    let mut read = |bytes: &[u8]| {
+) {
+    let read = |bytes: &[u8]| {
         let mut accepted = false;
         let run = || measure(&mut || accepted = (target.check)(bytes));
         let memory = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| fail(target, bytes, "it panics"));
         if memory > target.memory_max(bytes.len()) {
             fail(target, bytes, &format!("it uses {memory} bytes of memory"));
         }
-        tally.executions += 1;
-        tally.accepted += u64::from(accepted);
         accepted
     };
     let mut pool = (target.seeds)();
@@ -62,7 +50,6 @@ pub fn short_run(
             pool.push(bytes);
         }
     }
-    tally
 }
 
 fn fail(target: &Target, bytes: &[u8], what: &str) -> ! {

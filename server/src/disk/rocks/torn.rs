@@ -45,7 +45,12 @@ impl Cuts {
     /// # Errors
     /// The disk failed, or the manifest is missing.
     pub fn with_manifest(&self, database: &Path) -> io::Result<Cuts> {
-        let manifest = database.join(fs::read_to_string(database.join("CURRENT"))?.trim_end());
+        let current = fs::read_to_string(database.join("CURRENT"))?;
+        let number = current.trim_end().strip_prefix("MANIFEST-");
+        if number.is_none_or(|number| number.parse::<u64>().is_err()) {
+            return Err(ErrorKind::InvalidData.into());
+        }
+        let manifest = database.join(current.trim_end());
         let length = walk(&manifest)?.last_record;
         Ok(Cuts(self.0.iter().cloned().chain([(manifest, length)]).collect()))
     }

@@ -61,17 +61,13 @@ struct OperationList<'a> {
     ops: Vec<&'a RawValue>,
 }
 
-/// Parses the body of a POST. Returns the write, and the expiry time that it gives to the key.
+/// Parses the body of a POST, which may have `named` a type. Returns the write, and the expiry time
+/// that it gives to the key.
 ///
 /// # Errors
 /// 400 for an invalid operation, 413 for too many, and 422 for numbers beyond 64 bits and for
 /// operations of several types.
-pub(in crate::http) fn parse(body: &[u8]) -> Result<(Write, Lifetime), ApiError> {
-    parse_as(body, None)
-}
-
-/// Like [`parse`], for a request that may name a type.
-pub(in crate::http) fn parse_as(body: &[u8], named: Option<Type>) -> Result<(Write, Lifetime), ApiError> {
+pub(in crate::http) fn parse(body: &[u8], named: Option<Type>) -> Result<(Write, Lifetime), ApiError> {
     let mut ops = read(body)?;
     check_size(ops.iter().map(|op| op.members.as_ref().map_or(1, |members| members.len().max(1))))?;
     let mut lifetime = Lifetime::Usual;

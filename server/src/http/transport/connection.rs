@@ -14,6 +14,7 @@ use crate::http::answer::{Answer, patience, raw_problem};
 use crate::http::app::App;
 use crate::http::exchange::Entrance;
 use crate::http::guard::HEAD_BYTES_MAX;
+use crate::http::parameters;
 use crate::http::{route, router};
 use crate::net::{Accepted, Arrival, ClientStream, Phase, Progress, Socket, Tls};
 use bytes::Bytes;
@@ -209,7 +210,7 @@ async fn answer(
     request: Request<Incoming>,
 ) -> Result<Answer, Infallible> {
     let uri = request.uri();
-    let has_wait = uri.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("wait=")));
+    let has_wait = parameters::has(uri.query(), "wait");
     progress.begin_request(has_wait || uri.path().starts_with(WATCH_ROOT));
     let answer = router::answer(app, request, Entrance::Client(arrival)).await;
     let is_complete = answer.body().size_hint().exact().is_some();

@@ -1,13 +1,10 @@
 //! The evidence that this node is shut out of its cluster, and not merely cut off.
 //!
-//! Most refusals are mutual: each of two nodes finds the other one wrong. So one peer's refusal
-//! counts only if it shows that the cause lies at this node. Otherwise it takes two peers.
-//!
 //! A node that is shut out is not ready for as long as that lasts. Most refusals are mutual, and
 //! the good node of two must stay ready. So one peer's refusal counts only if it shows whose fault
-//! it is, and otherwise it takes two. Of two nodes with different
-//! authorities, the one with the older certificate has missed the rotation. A failed handshake
-//! proves no identity, so this evidence counts only while no peer is connected.
+//! it is, and otherwise it takes two. Of two nodes with different authorities, the one with the
+//! older certificate has missed the rotation. A failed handshake proves no identity, so this
+//! evidence counts only while no peer is connected.
 
 use super::hello::CloseReason;
 use super::refusals::LASTS;

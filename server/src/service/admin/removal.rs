@@ -14,9 +14,6 @@ use meridian_core::base::version::Version;
 use meridian_core::cluster::coordinator::{ClusterCommand, ClusterError, ClusterMap};
 use std::collections::BTreeSet;
 
-/// The data format that has deleted placements, and the removal of several nodes at once.
-const RETIREMENT_FORMAT: u64 = 11;
-
 /// The way to remove lost nodes that works in every case.
 const STAND_IN: &str = "start a node with the name and the region of each lost one on an empty disk, and run \
     `meridian cluster accept-loss` there";
@@ -115,11 +112,6 @@ impl Service {
     }
 }
 
-/// True if the map may have deleted placements.
-pub(super) fn can_retire(version: Version) -> bool {
-    version.has_format(RETIREMENT_FORMAT)
-}
-
 fn find_member(peers: &Peers, name: &str) -> Result<NodeId, ServiceError> {
     peers.find(name).ok_or_else(|| {
         let detail = format!("no member has the name `{name}`: GET /v1/cluster lists the members");
@@ -133,10 +125,10 @@ fn check_lost(survey: &Survey, version: Version, lost: &[PlacementName]) -> Resu
         if survey.map.holders_of_named(*name).iter().any(|node| runs(survey, *node)) {
             return Err(advise(survey, ClusterError::OnlyHolderOf(*name)));
         }
-        if !can_retire(version) {
+        if !version.has_format(11) {
             let detail = format!(
                 "cannot delete the placement `{name}` before the cluster has switched to data format \
-                 {RETIREMENT_FORMAT}, and the switch waits for all members: {STAND_IN}"
+                 11, and the switch waits for all members: {STAND_IN}"
             );
             return Err(ServiceError::new(Code::MembersConflict, detail));
         }
@@ -154,7 +146,7 @@ fn removal_commands(
     let if_epoch = survey.map.epoch;
     let (away, running): (Vec<NodeId>, Vec<NodeId>) = nodes.iter().partition(|node| !runs(survey, **node));
     // One after the other, the copies of the first would move to the second, and wait for it.
-    let is_joint = nodes.len() > 1 && !away.is_empty() && can_retire(version);
+    let is_joint = nodes.len() > 1 && !away.is_empty() && version.has_format(11);
     let keeps_voter = survey.map.voters().any(|(voter, _)| !nodes.contains(&voter));
     if accepts_loss || is_joint && keeps_voter {
         return vec![ClusterCommand::RemoveAll { nodes: nodes.clone(), accepts_loss, if_epoch }];

@@ -1,7 +1,6 @@
 //! Named placements: where their data is, what their creation needs, and their deletion.
 
 use super::members::{refusal, refusal_in};
-use super::removal::can_retire;
 use super::survey::{Survey, node};
 use crate::auth::{Caller, Right, audit};
 use crate::service::error::ServiceError;
@@ -100,7 +99,7 @@ impl Service {
 /// Returns the reason why the holders of a placement cannot show that it is empty, or why the map
 /// cannot say that it is deleted.
 fn obstacle_to_deletion(survey: &Survey, version: Version, name: PlacementName) -> Option<String> {
-    if !can_retire(version) {
+    if !version.has_format(11) {
         let cause = "the cluster has not switched to data format 11: `meridian cluster status` shows why";
         return Some(cause.into());
     }

@@ -10,8 +10,7 @@
 //!
 //! - A job holds the ranking with which it began. So the end of earlier jobs shows in a reference
 //!   count, and a command takes no lock for it.
-//! - Another node stands in only for a shard that the home cannot read, or for a home of the
-//!   previous release that refuses a job.
+//! - Another node stands in only for a shard that the home cannot read.
 //! - `WAIT` names the client's deltas, so any holder can count their copies after a home has
 //!   failed.
 //! - `WATCH` keeps the shard's version vector in the connection, and `EXEC` searches the log since
@@ -20,7 +19,6 @@
 //!   is exact without a second form.
 //! - With spread data, a job has one part for each set of holders. A part then has one list of
 //!   homes to try.
-//! - One port takes TLS and plain clients, as the first byte tells.
 //! - Reads take a snapshot. One that meets over 1,000 rows starts again on another thread, and
 //!   beyond 100,000 on a listing thread. So scans of a whole database hold up no shorter read.
 

@@ -6,6 +6,7 @@
 use crate::http::answer::ApiError;
 use crate::http::consistency;
 use crate::http::json_fields::JsonFields;
+use crate::http::names;
 use crate::http::parameters::{Parameters, text_of};
 use crate::http::routes::kv::request::{KvRequest, SKIP_LARGE, check_overwrite, kv_request, parameters_of};
 use crate::http::routes::kv::waiting::WAIT;
@@ -178,7 +179,8 @@ fn post(fields: Fields<'_>) -> Result<((Write, Lifetime), Fields<'_>), ApiError>
     let (body, rest): (Vec<_>, Vec<_>) = fields.into_iter().partition(|(name, _)| is_in_body(name));
     let body: BTreeMap<String, &RawValue> = body.into_iter().collect();
     let body = serde_json::to_vec(&body).expect("JSON can be written again");
-    Ok((operations::parse(&body)?, rest))
+    let named = rest.iter().find(|(name, _)| name == "type").map(|(_, name)| names::key_type(&text_of(name)));
+    Ok((operations::parse(&body, named.transpose()?)?, rest))
 }
 
 /// Returns the fields as the parameters of a request with this method.

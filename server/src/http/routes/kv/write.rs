@@ -122,7 +122,7 @@ async fn parse(
         Method::POST => {
             let bytes_max = body::post_bytes_max(service.limits.value_bytes_max);
             let (body, share) = body::read(app, body, bytes_max, Code::RequestTooLarge).await?;
-            let (write, lifetime) = operations::parse_as(&body, kv.named)?;
+            let (write, lifetime) = operations::parse(&body, kv.named)?;
             check_overwrite(kv, &write)?;
             kv.set_lifetime(lifetime)?;
             (write, body, share)

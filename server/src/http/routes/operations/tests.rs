@@ -7,12 +7,12 @@ use meridian_core::base::name::ContentType;
 use meridian_core::causal::cell::Type;
 
 fn code(body: &str) -> Code {
-    parse(body.as_bytes()).expect_err(body).problem.code
+    parse(body.as_bytes(), None).expect_err(body).problem.code
 }
 
 #[test]
 fn operations_are_parsed() {
-    let parse = |body: &str| parse(body.as_bytes()).expect(body).0;
+    let parse = |body: &str| parse(body.as_bytes(), None).expect(body).0;
     assert_eq!(parse(r#"{"op":"increment"}"#), Write::Counter(vec![CounterOp::Increment(1)]));
     let both = vec![CounterOp::Reset, CounterOp::Increment(-5)];
     assert_eq!(parse(r#"{"ops":[{"op":"reset"},{"op":"increment","by":-5}]}"#), Write::Counter(both));
@@ -87,7 +87,7 @@ fn an_invalid_operation_is_refused() {
 
 #[test]
 fn an_expiry_time_comes_alone_or_with_a_write() {
-    let parse = |body: &str| parse(body.as_bytes()).expect(body);
+    let parse = |body: &str| parse(body.as_bytes(), None).expect(body);
     let half_an_hour = Lifetime::Ttl(Ttl::from_ms(1_800_000).expect("it is valid"));
     let increment = Write::Counter(vec![CounterOp::Increment(1)]);
     assert_eq!(parse(r#"{"op":"expire","ttl":"30m"}"#), (Write::Touch, half_an_hour));
@@ -109,7 +109,7 @@ fn an_expiry_time_comes_alone_or_with_a_write() {
 
 #[test]
 fn flags_and_extrema_are_parsed() {
-    let parse = |body: &str| parse(body.as_bytes()).expect(body).0;
+    let parse = |body: &str| parse(body.as_bytes(), None).expect(body).0;
     assert_eq!(parse(r#"{"op":"enable"}"#), Write::Flag(vec![FlagOp::Enable]));
     let both = r#"{"ops":[{"op":"disable"},{"op":"enable"}]}"#;
     assert_eq!(parse(both), Write::Flag(vec![FlagOp::Disable, FlagOp::Enable]));
@@ -128,7 +128,7 @@ fn an_operation_with_a_path_is_for_a_field() {
         Path::new(names.iter().map(|name| field(name).expect("a name")).collect()).expect("a path")
     };
     let of = |names: &[&str], named, write| FieldWrite { path: path(names), named, write };
-    let parse = |body: &str| parse(body.as_bytes()).expect(body).0;
+    let parse = |body: &str| parse(body.as_bytes(), None).expect(body).0;
     let one = |body: &str, expected| assert_eq!(parse(body), Write::Map(vec![expected]), "{body}");
     let json = ContentType::new("application/json").expect("a content type");
     let london = Write::Put { content_type: json, value: b"\"London\"".to_vec() };
@@ -162,7 +162,8 @@ fn a_path_has_limits() {
     let long = |bytes: usize| format!("[\"{}\"]", "f".repeat(bytes));
     let both = format!("[\"{}\",\"f\"]", "f".repeat(4096));
     assert!(
-        parse(increment(&deep(32)).as_bytes()).is_ok() && parse(increment(&long(4096)).as_bytes()).is_ok()
+        parse(increment(&deep(32)).as_bytes(), None).is_ok()
+            && parse(increment(&long(4096)).as_bytes(), None).is_ok()
     );
     for path in ["[]", "null", "\"a\"", "[1.5]", "[\"\"]", &deep(33), &long(4097), &both] {
         assert_eq!(code(&increment(path)), Code::BodyInvalid, "{path:.40}");
@@ -180,6 +181,6 @@ fn a_path_has_limits() {
     assert_eq!(code(r#"{"path":["a"],"op":"increment","type":"mop"}"#), Code::InvalidParameter);
     let one = r#"{"path":["a"],"op":"reset"}"#;
     let many = |count: usize| format!(r#"{{"ops":[{}]}}"#, vec![one; count].join(","));
-    assert!(parse(many(1000).as_bytes()).is_ok());
+    assert!(parse(many(1000).as_bytes(), None).is_ok());
     assert_eq!(code(&many(1001)), Code::TooManyOperations);
 }

@@ -120,7 +120,7 @@ fn value(given: &RawValue, fields: &mut Fields<'_>) -> Result<StrongValue, ApiEr
 
 /// Parses a body as for a merging key, and accepts only what a register without expiry supports.
 fn set_value(body: &[u8]) -> Result<StrongValue, ApiError> {
-    let parsed = operations::parse(body).map_err(|error| match error.problem.code {
+    let parsed = operations::parse(body, None).map_err(|error| match error.problem.code {
         Code::UnknownOperation => {
             ApiError::new(Code::UnknownOperation, "unknown operation: use one of set, push, take, release")
         }
