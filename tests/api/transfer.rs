@@ -274,7 +274,7 @@ async fn a_long_array_and_a_wide_object_come_back_from_an_export_and_a_backup() 
     let scratch = Scratch::new("json-long");
     let [old, new] = ["old", "new"].map(|name| NodeProcess::start(&scratch.path().join(name), &[]).unwrap());
     let app = meridian_client::Client::connect([old.url()]).unwrap().bucket("app");
-    // Together they are just below 4 MiB, and four times the limit of a value.
+    // Together they are just below 4 MiB.
     let items: Vec<Value> = (0..32).map(|n| json!([n, "x".repeat(131_000)])).collect();
     for item in &items {
         app.json("long").push("log", item).await.unwrap();

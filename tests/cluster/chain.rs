@@ -1,5 +1,6 @@
 //! A chain of backups while clients write all types, nodes are killed and shards move.
 
+use meridian_harness::conditions::{Size, enlarge};
 use meridian_harness::http::Client;
 use meridian_harness::{Cluster, Scratch, eventually};
 use serde_json::Value;
@@ -186,4 +187,20 @@ fn an_increment_from_a_cut_off_node_says_that_it_is_behind_and_the_chain_goes_on
     add(1).assert_exit(0, "");
     let verified = run(1, "backup verify all --at now");
     assert!(verified.stderr.is_empty() && verified.stdout.contains(r#""keys":0"#), "{verified:?}");
+}
+
+#[test]
+fn a_long_restore_without_a_terminal_logs_its_progress() -> anyhow::Result<()> {
+    let scratch = Scratch::new("chain-progress");
+    let cluster = Cluster::start_with(scratch.path(), 1, &["--shards=4"])?;
+    let node = &cluster.nodes[0];
+    enlarge(node, "b", Size::Values { count: 30_000, bytes: 10 })?;
+    let command = |line| node.cli(&[]).words(line).current_dir(scratch.path());
+    command("backup --to all").run()?;
+    let restore = command("restore --from all --bucket b --into c --timeout 60s");
+    let restore = restore.log(scratch.path().join("restore.log")).start()?;
+    node.wait_for("/v1/kv/c?limit=1", "\"key\"");
+    node.freeze()?;
+    restore.wait_for_log(" of 30000 records");
+    node.go_on()
 }

@@ -71,9 +71,7 @@ mod tests {
     fn no_bytes_break_a_decoder() {
         for target in super::all() {
             let found = found(target.name);
-            let tally =
-                short_run(&target, &found, MUTATIONS, &|run| allocation_counter::measure(run).bytes_max);
-            println!("{:18} {tally:?}", target.name);
+            short_run(&target, &found, MUTATIONS, &|run| allocation_counter::measure(run).bytes_max);
         }
     }
 }

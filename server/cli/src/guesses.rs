@@ -104,17 +104,27 @@ pub(super) fn with_unknown_commands(command: Command) -> Command {
 /// # Errors
 /// Wrong usage, with advice.
 pub(super) fn check(program: &Command, name: &str, matches: &ArgMatches) -> Result<(), CliError> {
-    let Some(command) = program.find_subcommand(name) else { return Err(unknown(program, "", name)) };
-    match matches.subcommand_name() {
-        Some(word) if command.find_subcommand(word).is_none() => Err(unknown(command, name, word)),
+    let command = program.find_subcommand(name).filter(|_| !is_unparsed(matches));
+    let Some(command) = command else { return Err(unknown(program, "", name)) };
+    match matches.subcommand() {
+        Some((word, matches)) if is_unparsed(matches) => Err(unknown(command, name, word)),
         _ => Ok(()),
     }
+}
+
+/// True if the parser has taken a word for an unknown command. It does so also with a known one
+/// that follows `--` or an option.
+fn is_unparsed(matches: &ArgMatches) -> bool {
+    matches.ids().any(|id| id == "")
 }
 
 /// Returns the error for a word after `parent`, whose name is `before`, or empty for the program.
 fn unknown(parent: &Command, before: &str, word: &str) -> CliError {
     let lower = word.to_lowercase();
     let path = if before.is_empty() { String::new() } else { format!("{before} ") };
+    if parent.find_subcommand(word).is_some() {
+        return CliError::Usage(format!("`meridian {path}{word}` must come first, before options and `--`"));
+    }
     let known =
         GUESSES.iter().find(|(of, words, _)| *of == before && words.split(' ').any(|known| known == lower));
     let similar: Vec<String> =

@@ -23,6 +23,9 @@ pub fn arrange(mut words: Vec<OsString>) -> Vec<OsString> {
     let has_verb = words
         .get(1)
         .is_some_and(|word| ["cluster", "bucket", "token", "queue"].iter().any(|name| word == name));
+    // `backup` also works without a verb.
+    let has_verb = has_verb
+        || matches!(&words[..], [_, command, next, ..] if command == "backup" && !next.as_encoded_bytes().starts_with(b"-"));
     let place = words.len().min(2 + usize::from(has_verb));
     words.splice(place..place, options);
     words

@@ -135,6 +135,10 @@ fn a_schedule_outlasts_its_node_and_deletes_only_its_own_complete_backups() {
     wait_until(|| metric("due") == metric("time") + 7_200, || schedule.log());
     schedule.kill().unwrap();
     assert_eq!(own(), before);
+    // No increment is made during a full backup, so the alert gives a chain an hour.
+    let mut chain = node.cli(&["backup", "--every=1s", "--full-every=1h", "--to", &root]).start().unwrap();
+    wait_until(|| metric("due") == metric("time") + 3_600, || chain.log());
+    chain.kill().unwrap();
     for wrong in ["--keep=0", "--every=60", "--every=0s"] {
         assert_eq!(node.cli(&["backup", wrong, "--to", &root]).output().unwrap().code(), Some(2), "{wrong}");
     }

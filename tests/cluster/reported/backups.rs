@@ -3,6 +3,7 @@
 use super::nodes;
 use anyhow::Result;
 use meridian_harness::{Cluster, Program, Scratch, copy_directory};
+use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 
@@ -139,9 +140,9 @@ fn backups_stay_usable_after_a_full_one_is_removed_by_hand() -> Result<()> {
     site.put("b/c", "x")?;
     site.back_up(-7, "")?;
     assert_eq!(site.restored("b", 6, "")?, ["a=x", "b=x", "c=x"]);
-    // A chain that lacks one file must not count among those that are kept.
+    // A chain with an emptied file must not count among those that are kept.
     site.back_up(-5, "--compress")?;
-    fs::remove_file(site.chains()?[1].join("shard-000.jsonl.zst"))?;
+    fs::write(site.chains()?[1].join("shard-000.jsonl.zst"), "")?;
     site.back_up(-3, "--compress --keep=2")?;
     assert_eq!(site.chains()?.len(), 3);
     assert_eq!(site.restored("b", 0, "")?, ["a=x", "b=x", "c=x"]);
@@ -164,5 +165,46 @@ fn a_change_of_the_key_leaves_no_gap() -> Result<()> {
     for (hours, key) in [(9, "both"), (7, "old"), (5, "new"), (3, "both")] {
         assert_eq!(site.restored("b", hours - 1, &format!("--key-file={key}"))?, [format!("k={hours}")]);
     }
+    Ok(())
+}
+
+#[test]
+fn the_last_increment_is_the_newest_although_the_clock_was_set_back() -> Result<()> {
+    let site = Site::start("reported-set-back")?;
+    for (hours, value) in [(-6, "first"), (-1, "second"), (-4, "third")] {
+        site.put("b/k", value)?;
+        site.back_up(hours, "")?;
+    }
+    assert_eq!(site.restored("b", 0, "")?, ["k=third"]);
+    Ok(())
+}
+
+#[test]
+fn a_restore_to_now_names_the_backups_that_are_dated_later() -> Result<()> {
+    let site = Site::start("reported-ahead")?;
+    for (hours, value) in [(-1, "first"), (1, "second")] {
+        site.put("b/k", value)?;
+        site.back_up(hours, "")?;
+    }
+    site.cli("restore --from=chains --at=now --bucket=b --into=c")
+        .output()?
+        .assert_exit(0, "dated in the future");
+    Ok(())
+}
+
+#[test]
+fn a_restore_to_a_time_passes_over_a_backup_that_was_still_running() -> Result<()> {
+    let site = Site::start("reported-running")?;
+    for (hours, value) in [(-40, "right"), (-3, "mistake")] {
+        site.put("b/k", value)?;
+        site.back_up(hours, "")?;
+    }
+    // The second one has taken two hours.
+    let file = site.chains()?[1].join("summary.json");
+    let mut summary: Value = serde_json::from_slice(&fs::read(&file)?)?;
+    summary["ended_ms"] = (summary["ended_ms"].as_u64().expect("a time") + 7_200_000).into();
+    fs::write(file, summary.to_string())?;
+    assert_eq!(site.restored("b", 2, "")?, ["k=right"]);
+    assert_eq!(site.restored("b", 0, "")?, ["k=mistake"]);
     Ok(())
 }

@@ -48,3 +48,21 @@ fn an_update_tells_large_integers_apart() -> Result<()> {
     cluster.request(0, "PUT", &format!("{DOCUMENT}?type=json"), &read.to_string())?;
     update(&cluster, 0, &read, &json!({"owner": ID + 1, "items": [{"id": ID + 2}, {"id": ID}]}))
 }
+
+#[test]
+fn a_stale_update_of_large_integers_is_refused() -> Result<()> {
+    const ID: u64 = 1_234_567_890_123_456_789;
+    let scratch = Scratch::new("reported-stale");
+    let cluster = nodes(&scratch, 1).start()?;
+    let ids = |ids: &[u64]| Value::from_iter(ids.iter().map(|it| json!({"id": ID + it})));
+    for (read, first, second) in [
+        (json!({"n": ID}), json!({"n": ID + 50}), json!({"n": ID + 1})),
+        (ids(&[0, 1]), ids(&[1, 2]), ids(&[1])),
+    ] {
+        cluster.request(0, "PUT", &format!("{DOCUMENT}?type=json"), &read.to_string())?;
+        update(&cluster, 0, &read, &first)?;
+        let stale = json!({"op": "update", "from": read, "to": second}).to_string();
+        assert_eq!(cluster.nodes[0].request("POST", DOCUMENT, &[], stale.as_bytes())?.status, 412);
+    }
+    Ok(())
+}

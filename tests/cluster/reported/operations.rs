@@ -14,7 +14,7 @@ fn a_node_that_cannot_find_its_manifest_is_rebuilt_from_its_peers() -> Result<()
     let scratch = Scratch::new("reported-current");
     let mut cluster = nodes(&scratch, 3).start()?;
     cluster.request(0, "PUT", "/v1/kv/b/k?consistency=all&timeout=60s", "kept")?;
-    for content in ["MANIF", "MANIFEST-999999\n"] {
+    for content in ["", "\0\0\0\0", "MANIFEST-999999\n"] {
         cluster.wait_healthy()?;
         let node = &mut cluster.nodes[2];
         node.kill()?;

@@ -35,6 +35,17 @@ fn the_help_lists_each_command_once_and_each_group_has_a_valid_example() {
 }
 
 #[test]
+fn a_command_in_the_wrong_place_is_refused() {
+    for line in ["-- get b/k", "bucket -- show b", "tls -- init", "backup --compress keygen k"] {
+        let (name, matches) = parsed(line);
+        let error = crate::guesses::check(&command(), &name, &matches).expect_err(line).to_string();
+        assert!(error.ends_with("must come first, before options and `--`"), "{line}: {error}");
+    }
+    let (_, matches) = parsed("--json backup list folder");
+    assert!(matches.subcommand_matches("list").unwrap().get_flag("json"));
+}
+
+#[test]
 fn usual_names_are_aliases() {
     for (line, name) in [
         ("set b/k v", "put"),

@@ -1,7 +1,6 @@
 //! The records that an import or a restore makes of all its formats.
 
 use super::clock::now_ms;
-use super::long_array;
 use crate::elements::restored;
 use crate::http::{field, member};
 use crate::line::{ExportLine, raw};
@@ -184,7 +183,7 @@ impl Record {
             }
             RecordValue::Entries(page) => page.entries.iter().map(entry_bytes).max().unwrap_or(0),
             RecordValue::Document(parts) => {
-                parts.iter().map(|(_, part)| long_array::bytes_needed(part)).max().unwrap_or(0)
+                parts.iter().map(|(_, part)| part.as_str().len()).max().unwrap_or(0)
             }
             _ => 0,
         }

@@ -156,9 +156,7 @@ pub(crate) async fn run(matches: &ArgMatches, mut environment: Environment<'_>) 
     // The writer's client runs on another thread.
     let client = access.client(matches, &environment)?;
     let timeout = one::<Duration>(matches, "timeout").expect("it has a default");
-    let writer =
-        KeyWriter::open(client, bucket, timeout, matches!(import.form, FileForm::Export), &import.limits)
-            .await?;
+    let writer = KeyWriter::open(client, bucket, timeout, matches!(import.form, FileForm::Export)).await?;
     let summary = unless_interrupted(import.write(writer, &checked, &live)).await.map_err(|error| {
         let name = escape_line(&name);
         CliError::Failed(format!("the import of {name} is incomplete, and can be repeated: {error}"))

@@ -31,11 +31,6 @@ impl NodeLimits {
         time_ms.is_some_and(|time_ms| time_ms > clock::now_ms() + AHEAD_MS_MAX)
     }
 
-    /// Returns the maximum length of a value, if the node has told it.
-    pub(super) fn value_bytes_max(&self) -> Option<usize> {
-        self.0.as_ref().and_then(|limits| usize::try_from(limits.value_bytes_max).ok())
-    }
-
     /// Checks the length of a value.
     pub(super) fn check_value(&self, bytes: usize) -> Result<(), String> {
         match self.0.as_ref().map(|limits| limits.value_bytes_max) {

@@ -19,7 +19,6 @@ pub(super) mod import;
 mod inner_array;
 mod json_texts;
 mod limits;
-mod long_array;
 pub(super) mod live;
 mod repeats;
 mod send;

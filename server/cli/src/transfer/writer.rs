@@ -6,8 +6,6 @@
 use super::background::{Background, Spawned, joined};
 use super::clock::now_ms;
 use super::format::{JSON, MEMBERS_MAX, Record, RecordValue, in_batch, parts, set_fields};
-use super::limits::NodeLimits;
-use super::long_array;
 use super::restoring::LastIds;
 use super::send::{BatchSender, DELETE, Load, LoadOperation, LoadStage};
 use crate::CliError;
@@ -54,8 +52,6 @@ pub(super) struct KeyWriter {
     policies: BTreeMap<Bucket, BucketPolicy>,
     /// True if the records decide on type and expiry, and not the policy.
     is_exact: bool,
-    /// The node's limit of values. A longer array is written in pieces.
-    value_bytes_max: usize,
     load: Load,
     in_flight: VecDeque<Spawned<()>>,
     /// True if the next operation must follow those before it.
@@ -79,7 +75,6 @@ impl KeyWriter {
         bucket: Bucket,
         timeout: Duration,
         is_exact: bool,
-        limits: &NodeLimits,
     ) -> Result<Self, CliError> {
         let mut writer = KeyWriter {
             background: Background::start()?,
@@ -87,7 +82,6 @@ impl KeyWriter {
             policy: BucketPolicy::Absent,
             policies: BTreeMap::new(),
             is_exact,
-            value_bytes_max: limits.value_bytes_max().unwrap_or(usize::MAX),
             load: Load::default(),
             in_flight: VecDeque::new(),
             is_key_open: false,
@@ -228,33 +222,15 @@ impl KeyWriter {
     async fn add_places(&mut self, record: &Record, parts: &[(Vec<String>, Json)]) -> Result<(), CliError> {
         for (names, part) in parts {
             let path = raw(&names.iter().map(|name| to_text(name.as_bytes())).collect::<Vec<_>>());
-            let pieces = long_array::pieces(part, self.value_bytes_max);
-            let first = pieces.first().map_or(part.as_str(), String::as_str);
-            let set = format!(r#",{{"op":"set","type":"json","path":{path},"value":{first}}}"#);
+            let set = format!(r#",{{"op":"set","type":"json","path":{path},"value":{}}}"#, part.as_str());
             let size = part.field_count().max(1);
             if self.places.1 + size > MEMBERS_MAX.0 || self.places.0.len() + set.len() > MEMBERS_MAX.1 {
                 self.post_places(record).await?;
             }
             self.places.0 += &set;
             self.places.1 += size;
-            for piece in pieces.iter().skip(1) {
-                self.append(record, path.get(), piece).await?;
-            }
         }
         Ok(())
-    }
-
-    /// Appends items to an array, after all earlier writes. Only an update pushes many as one.
-    async fn append(&mut self, record: &Record, path: &str, items: &str) -> Result<(), CliError> {
-        self.post_places(record).await?;
-        self.finish().await?;
-        let parameters = self.parameters(record);
-        let target = parameters
-            .iter()
-            .fold(self.path_of(record), |target, (name, value)| with_parameter(&target, name, value));
-        let body = format!(r#"{{"op":"update","path":{path},"from":[],"to":{items}}}"#);
-        let request = Request::new(Method::POST, target).body(body).at_one_endpoint();
-        joined(self.background.spawn(self.sender.clone().single(record.line, request))).await.map(drop)
     }
 
     async fn post_places(&mut self, record: &Record) -> Result<(), CliError> {

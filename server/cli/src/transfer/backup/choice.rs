@@ -70,6 +70,12 @@ async fn find(root: BackupPlace, at: UtcDateTime, placement: Option<&str>) -> Re
         points.retain(|point| placement_of(point).is_none_or(|own| own.as_deref() == placement));
     }
     points.sort_by_key(|point| point.began);
+    if let Some(last) = points.last().filter(|last| last.began > at.max(UtcDateTime::now())) {
+        let began = moment::format(last.began);
+        eprintln!(
+            "meridian: warning: the backup of {began} is dated in the future. Give that time to --at to use it"
+        );
+    }
     let none = match (points.first(), placement) {
         (Some(first), _) => format!(
             "its first backup began at {}, and none ended by {}",
@@ -100,8 +106,11 @@ async fn find(root: BackupPlace, at: UtcDateTime, placement: Option<&str>) -> Re
 fn points_of(folder: &ListedFolder) -> Vec<RestorePoint<'_>> {
     let full = folder.manifest.as_ref().ok().map(|manifest| (0, &manifest.began));
     let times = full.into_iter().chain((1..).zip(folder.increments.iter().map(|name| &name.began)));
+    // An increment is newer than the one before, also if the clock was set back in between.
+    let mut latest = UtcDateTime::MIN;
     let point = |(increments, began): (usize, &String)| {
-        Some(RestorePoint { began: moment::parse_date(began)?, folder, increments })
+        latest = latest.max(moment::parse_date(began)?);
+        Some(RestorePoint { began: latest, folder, increments })
     };
     times.filter_map(point).collect()
 }

@@ -85,10 +85,14 @@ fn unlisted(place: &BackupPlace, cause: &str) -> CliError {
 
 impl ListedFolder {
     pub(super) async fn read(name: String, place: BackupPlace) -> ListedFolder {
-        let (files, manifest) = match place.list().await {
+        let (mut files, manifest) = match place.list().await {
             Ok((_, files)) => (files, Manifest::read(&place).await.map(|(manifest, _)| manifest)),
             Err(error) => (BTreeMap::new(), Err(reason(&error))),
         };
+        // Each file of a chain has a first line, so an empty one is lost.
+        if manifest.as_ref().is_ok_and(|manifest| manifest.chain.is_some()) {
+            files.retain(|file, bytes| *bytes > 0 || file.starts_with(HIDDEN));
+        }
         let mut wanted = manifest.iter().flat_map(|it| it.parts.iter().map(|part| it.file_of(part)));
         let missing = wanted.find(|file| !files.contains_key(file));
         let increments = IncrementName::among(&files);

@@ -282,9 +282,7 @@ impl Restore<'_> {
         }
         if let Some(BucketTarget { bucket, .. }) = self.targets.values().next() {
             let timeout = one::<Duration>(self.matches, "timeout").expect("it has a default");
-            let limits = NodeLimits::ask_aside(&self.client).await?;
-            let writer =
-                writer.insert(KeyWriter::open(writing, bucket.clone(), timeout, true, &limits).await?);
+            let writer = writer.insert(KeyWriter::open(writing, bucket.clone(), timeout, true).await?);
             fill(self.backup, &self.targets, &reading, Some(writer), &mut summary).await?;
         }
         // Keys are written faster into a bucket without a policy.
