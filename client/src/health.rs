@@ -10,12 +10,6 @@
 //!   probe decides.
 //! - If the load is spread, the healthy endpoints in the region of the first one take turns.
 //! - This module reads no clock: callers pass the time.
-//!
-//! Health. A node fails by refusing connections, breaking off an answer, or saying that it does not
-//! serve. The client then asks `GET /readyz` itself, after a pause that doubles from 0.2 s to 20 s,
-//! so no caller waits for such a check. A call that runs out of time counts against a node only if
-//! the node had the time of a whole attempt. Shorter times add up until the node answers; otherwise
-//! clients with short timeouts would stay with a frozen node for ever.
 
 use std::time::{Duration, Instant};
 

@@ -4,10 +4,6 @@
 //! - A request that may have been applied is sent again if a second time leaves the same result, or
 //!   if it has an idempotency key.
 //! - A request beyond the rate limit of its token waits. It does not go to the next node.
-//!
-//! Every attempt has a time limit, also that at the last node, since the first may be back. After
-//! all nodes were asked, an attempt gets twice the time, so that a request that is slow everywhere
-//! is answered too.
 
 use crate::transport::Failure;
 use meridian_api::error::{Code, Outcome};

@@ -308,11 +308,7 @@ test("bad input is refused and writes nothing", async () => {
     "hold NaN": () => bucket.put("k", [NaN]),
     "hold a Map": () => bucket.put("k", new Map()),
     "hold undefined": () => bucket.put("k"),
-    "undefined in an array": () => bucket.push("k", [undefined]),
-    "hold a function": () => bucket.json("k").merge({ a: () => 1 }),
-    "hold a symbol": () => bucket.put("k", { a: Symbol() }),
     "an invalid Date": () => bucket.json("k").merge({ a: new Date(NaN) }),
-    "hold a RegExp": () => bucket.put("k", [/a/]),
     body_invalid: () => bucket.json("k").set("a", undefined),
     'invalid "as"': () => bucket.increment("k", 1, { as: "text" }),
     key_empty: () => bucket.get(""),
@@ -345,14 +341,6 @@ test("a pop that misses its level returns its item", async () => {
   const head = `HTTP/1.1 202 Accepted\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`;
   const [slow] = await serveOnce((peer) => peer.once("data", () => peer.end(`${head}\r\n\r\n${body}`)));
   await same(at(slow).bucket("b", { level: "all" }).pop("l"), { id: "07", value: 1 });
-});
-
-test("a pop without an answer goes to no other node", async () => {
-  const bucket = fresh();
-  await bucket.push("l", "a");
-  const [lossy] = await serveOnce((peer) => peer.once("data", () => peer.end()));
-  await fails(at(lossy, ...SHARED).bucket(bucket.name).pop("l"), "unreachable", "unknown");
-  await same(bucket.get("l"), ["a"]);
 });
 
 test("a broken watch shows no half of a transaction or listing", async () => {

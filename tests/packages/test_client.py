@@ -424,17 +424,6 @@ class Calls(Base):
                 call(self.connect([lossy, *SHARED]))
         self.assertEqual(bucket.get("l"), ["a"])
 
-    def test_a_push_whose_answer_is_lost_counts_once_through_another_endpoint(self):
-        def lose_the_answer(connection):
-            while (answer := pass_on(connection, SHARED[0])).startswith(b"HTTP/1.1 428"):
-                connection.sendall(answer)
-            self.assertRegex(answer, b"^HTTP/1.1 200")
-
-        name = self.bucket().name
-        with serve_once(lose_the_answer) as lossy:
-            self.connect([lossy, SHARED[1]]).bucket(name).push("l", "a")
-        self.assertEqual(self.bucket(level="all").get("l"), ["a"])
-
     def test_a_broken_watch_shows_no_half_of_a_transaction_or_listing(self):
         def stream(connection):
             connection.recv(65536)

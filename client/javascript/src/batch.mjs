@@ -263,7 +263,7 @@ export async function sendBatch(client, lanes, batch, options) {
   return operations.map(({ read, missing }, position) => {
     const result = results[position];
     if (result.code === "key_not_found" && missing) return { ok: true, ...missing };
-    if (result.status < 300 && result.status !== 202) return { ok: true, value: read(result, revision) };
+    if (result.status < 300) return { ok: true, value: read(result, revision) };
     return { ok: false, error: toError(answer, result, position) };
   });
 }
@@ -298,8 +298,7 @@ function toEntry(key, result) {
  * @returns {MeridianError} The error of one operation.
  */
 function toError(answer, result, operation) {
-  const kept = { code: "unconfirmed", detail: "too few nodes have the write", outcome: "applied" };
-  const { code, detail = "not found", outcome = "not_applied" } = result.status === 202 ? kept : result;
+  const { code, detail = "not found", outcome = "not_applied" } = result;
   // The node speaks only of the last attempt.
   const isOpen = answer.isRepeat && outcome === "not_applied";
   const fate = { outcome: isOpen ? "unknown" : outcome, temporary: result.retryable === true };

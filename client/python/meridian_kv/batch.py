@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, Literal
 
 from .base import MISSING, check_options, level_query, query_text
 from .recipes.client import (
@@ -90,9 +90,11 @@ class Batch:
         *,
         ttl: float | None = None,
         initial_ttl: float | None = None,
+        type: Literal["counter"] | None = None,
     ) -> "Batch":
-        """Adds to a counter."""
-        return self._add(bucket, key, {"op": "increment", "by": integer(by)}, int, ttl, initial_ttl)
+        """Adds to a counter. With its `type`, the batch can be repeated at any endpoint."""
+        op = {"op": "increment", "by": integer(by)}
+        return self._add(bucket, key, op, int, ttl, initial_ttl, type=type)
 
     def increment_bounded(self, bucket: str, key: Key, by: int) -> "Batch":
         """Adds to a counter that refuses to go below zero."""

@@ -7,7 +7,7 @@ const MARK = randomUUID();
 const MARKED = new RegExp(`"${MARK}([^"]*)"`, "g");
 
 /** The classes whose content `JSON.stringify` would drop. */
-const LOST = [Map, Set, WeakMap, WeakSet, Promise, ArrayBuffer, RegExp, Error];
+const LOST = [Map, Set, Promise, ArrayBuffer];
 
 /**
  * The digits of parsed numbers that JavaScript would print differently, like 1.10, by the object or
@@ -18,7 +18,7 @@ const DIGITS = new WeakMap();
 
 /**
  * Returns a value as JSON, with all digits of a BigInt and of the numbers that `decode` has read.
- * Refuses what JSON would lose. A property that is `undefined` counts as absent.
+ * Refuses collections that JSON would empty. Otherwise it follows `JSON.stringify`.
  * @param {unknown} value
  * @returns {string}
  */
@@ -119,10 +119,8 @@ function encodeNumber(number, digits) {
  * @returns {string | undefined} A description of the value if JSON cannot hold it.
  */
 function describeLoss(holder, name, part) {
-  if (part === undefined) return Array.isArray(holder) ? "undefined in an array" : undefined;
-  if (part === null) return holder[name] instanceof Date ? "an invalid Date" : undefined;
-  if (typeof part === "function" || typeof part === "symbol") return `a ${typeof part}`;
-  if (typeof part !== "object") return undefined;
+  // It would become null, which removes a member in a merge.
+  if (part === null && holder[name] instanceof Date) return "an invalid Date";
   const isLost = ArrayBuffer.isView(part) || LOST.some((kind) => part instanceof kind);
   return isLost ? `a ${part.constructor.name}` : undefined;
 }

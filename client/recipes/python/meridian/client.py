@@ -246,7 +246,8 @@ class BaseClient(ABC):
         """Asks an endpoint whether it is ready, and uses or leaves it accordingly."""
         try:
             answer = await self.exchange(endpoint, "GET", "/readyz", None, self._headers, patience)
-            is_ready = answer.status == 200
+            # A proxy that passes only the API on answers 404.
+            is_ready = answer.status < 500
         except (MeridianError, *NETWORK_ERRORS):
             self._pool.clear(endpoint)
             is_ready = False
