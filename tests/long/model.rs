@@ -33,6 +33,8 @@ fn thousands_of_schedules_agree_with_the_model() {
         (tally.aborts, 1_250),
         (tally.cut, 100_000),
         (tally.left, 1_000),
+        (tally.expired, 1_000),
+        (tally.moved, 1_000),
         (tally.contexts, 50_000),
         (tally.refusals, 50_000),
     ];

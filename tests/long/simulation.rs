@@ -1,4 +1,4 @@
-//! Simulated clusters: more than two cluster-hours without a violation, and planted bugs that must
+//! Simulated clusters: three cluster-hours without a violation, and planted bugs that must
 //! be noticed.
 
 use crate::planted;
@@ -8,12 +8,12 @@ use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};
 use meridian_tests::history::History;
 use meridian_tests::seeds::cores;
-use meridian_tests::sim::{self, Cause, FaultKind, Figures, Options};
+use meridian_tests::sim::{self, FaultKind, Figures, Options};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Mutex;
 
-/// Runs seeds on all cores, and panics at the first violation.
+/// Runs seeds on all cores, and panics at the first violation, or if too much is excused.
 fn run_all(seeds: u64, options: &Options) -> Figures {
     let (figures, failures) = sim::run_many(0..seeds, cores(), options, |failure| match failure {
         Some(_) => ControlFlow::Break(()),
@@ -22,6 +22,9 @@ fn run_all(seeds: u64, options: &Options) -> Figures {
     println!("{figures}");
     if let Some(failure) = failures.first() {
         panic!("{failure}");
+    }
+    if !options.storm {
+        assert_eq!(figures.check_excuses(), Ok(()));
     }
     figures
 }
@@ -33,11 +36,10 @@ fn run_one(seed: u64, options: &Options) {
 }
 
 #[test]
-fn two_cluster_hours_have_no_violation() {
+fn three_cluster_hours_have_no_violation() {
     // The largest clusters take most of the time. The test of strong keys has them at both sizes.
-    let (seeds, nodes_max) = meridian_harness::sized((60, 5), (60, 9));
-    let figures = run_all(seeds, &Options { nodes_max, ..Options::default() });
-    assert!(figures.simulated_us >= 2 * 3_600_000_000, "{figures}");
+    let figures = run_all(60, &Options { nodes_max: meridian_harness::sized(5, 9), ..Options::default() });
+    assert!(figures.simulated_us >= 3 * 3_600_000_000, "{figures}");
     let happened = [
         figures.requests,
         figures.messages,
@@ -60,9 +62,10 @@ fn two_cluster_hours_have_no_violation() {
         figures.refused,
         figures.upgrades,
         figures.floors_harmed,
+        figures.replaced,
+        figures.moved,
     ];
     assert!(happened.iter().all(|count| *count > 10), "too few events: {figures}");
-    assert!(figures.level_reads_excused * 1_000 < figures.level_reads, "too many stale reads: {figures}");
     let strong = figures.strong;
     // Only runs that are spent on strong keys end with the checker `leaders`.
     let missing = strong.counts().into_iter().filter(|(count, _)| *count == 0).map(|(_, name)| name);
@@ -71,18 +74,8 @@ fn two_cluster_hours_have_no_violation() {
         println!("{key_type:?}: {judged}");
         let at_stake = [judged.kept, judged.gone, judged.deleted, judged.purged];
         assert!(at_stake.iter().all(|count| *count > 10), "too few judgements of a {key_type:?}: {judged}");
-        assert!(judged.excused < judged.reads / 3, "too many exceptions for a {key_type:?}: {judged}");
-    }
-    // Limit the share of writes that each cause excuses.
-    for ((cause, _), (lost, one_in)) in Cause::ALL.iter().zip(figures.excused.iter().zip(EXCUSED_ONE_IN)) {
-        assert!(lost * one_in < figures.requests, "{cause:?} excuses too many writes: {figures}");
     }
 }
-
-/// For each [`Cause`], the minimum number of requests for one excused write. Replaced disks excuse
-/// most: with one message in four lost, replicas are seconds behind, so many writes are only on the
-/// replaced disk. The other causes are rare.
-const EXCUSED_ONE_IN: [u64; Cause::ALL.len()] = [5, 100, 1_000, 1_000];
 
 /// Number of seeds within which each bug must be noticed.
 const SEEDS_MAX: u64 = 300;
@@ -156,7 +149,6 @@ fn runs_with_clients_of_a_queue_database_have_no_violation() {
     assert!(figures.queue_answers_in_region > 50, "too few answers at region_quorum: {figures}");
     let kinds = [figures.queue_answers_in_rounds, figures.queue_reads, 10 * figures.queue_long_rounds];
     assert!(kinds.iter().all(|count| *count > 50), "too few rounds or reads: {figures}");
-    assert!(figures.queue_answers_excused * 50 < figures.queue_answers, "too many excuses: {figures}");
 }
 
 /// Only a home that is cut off loses a push that no other holder has heard of.
@@ -191,11 +183,7 @@ fn planted_bugs_of_queue_databases_are_noticed() {
 fn runs_with_bounded_counters_and_documents_have_no_violation() {
     let figures = run_all(24, &Options { hours: 0.02, nodes_max: 5, shop: true, ..Options::default() });
     assert!(figures.sales > 500 && figures.document_edits > 500, "too few events: {figures}");
-    assert!(
-        figures.cart_edits > 500 && figures.carts_excused * 4 < figures.carts,
-        "too few carts: {figures}"
-    );
-    assert!(figures.stocks_excused * 4 < figures.stocks, "too many exceptions: {figures}");
+    assert!(figures.cart_edits > 500, "too few carts: {figures}");
 }
 
 #[test]
@@ -217,10 +205,6 @@ fn runs_with_pins_have_no_violation() {
     let figures = run_all(12, &Options { hours: 0.02, nodes_max: 5, pins: true, ..Options::default() });
     let happened = [figures.pinned_writes, figures.pinned_repeats, figures.pins_changed];
     assert!(happened.iter().all(|count| *count > 100), "too few events: {figures}");
-    assert!(
-        figures.pinned_excused * EXCUSED_ONE_IN[0] < figures.pinned_writes,
-        "too many exceptions: {figures}"
-    );
 }
 
 #[test]
@@ -247,7 +231,8 @@ fn planted_bugs_of_placements_are_noticed() {
 
 #[test]
 fn runs_whose_nodes_erase_their_history_have_no_violation() {
-    run_all(4, &Options { erase: true, nodes_max: 4, ..Options::default() });
+    let cut = |erase| run_all(4, &Options { erase, nodes_max: 4, hours: 0.03, ..Options::default() }).cut;
+    assert!(cut(true) > cut(false), "nothing was erased");
 }
 
 #[test]

@@ -191,6 +191,10 @@ fn run() -> Result<(), String> {
                 }
                 None => println!("0 violations"),
             }
+            // A storm has more faults than the caps allow for.
+            if !options.storm {
+                figures.check_excuses()?;
+            }
         }
         SimCommand::Replay { seed, until, trace, history, run_args } => {
             let options = Options { until_s: until, ..run_args.options(trace) };

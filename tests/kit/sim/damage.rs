@@ -33,13 +33,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// All causes, with their descriptions.
-    pub const ALL: [(Cause, &str); 4] = [
-        (Cause::Replaced, "with a replaced disk"),
-        (Cause::Unrepairable, "with an unrepairable disk"),
-        (Cause::Unread, "in a damaged log"),
-        (Cause::Outside, "at most from outside the cluster"),
-    ];
+    /// Number of causes.
+    pub const COUNT: usize = 4;
 }
 
 /// A row with a flipped bit, and its value since then.

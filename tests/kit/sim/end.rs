@@ -471,11 +471,14 @@ impl Simulation {
     /// Returns the statistics of the run.
     pub(super) fn figures(&self) -> Figures {
         let is_open = |op: &&Op| matches!(op.ended, None | Some((_, End::Info { .. })));
-        let mut excused = [0; Cause::ALL.len()];
-        self.excused.values().for_each(|cause| excused[*cause as usize] += 1);
+        let mut excused = [0; Cause::COUNT];
+        // A single node loses all its writes with its disk, which says nothing about replication.
+        let is_replicated = self.plan.data_nodes() > 1;
+        self.excused.values().for_each(|cause| excused[*cause as usize] += u64::from(is_replicated));
         Figures {
             open: self.history.ops.iter().filter(is_open).count() as u64,
             excused,
+            acknowledged: if is_replicated { self.figures.acknowledged } else { 0 },
             messages: self.network.sent,
             dropped: self.network.dropped,
             trace: self.hasher.finish(),

@@ -17,6 +17,8 @@ pub struct Figures {
     pub simulated_us: u64,
     /// Requests that reached a node.
     pub requests: u64,
+    /// Acknowledged writes in clusters with several data nodes.
+    pub acknowledged: u64,
     /// Requests with an unknown outcome.
     pub open: u64,
     /// Requests that were repeated after a timeout.
@@ -47,8 +49,16 @@ pub struct Figures {
     pub judged: [Judged; MODELLED_TYPES.len()],
     /// Requests for strong keys.
     pub strong: StrongFigures,
+    /// Strong stores: the first of each cluster, and one for each recovery.
+    pub stores: u64,
+    /// Those of them that stem from a damaged replica.
+    pub stores_excused: u64,
     /// Reads of Redis keys whose result depended on concurrent writes.
     pub redis_merges: u64,
+    /// Reads of Redis keys.
+    pub redis_reads: u64,
+    /// Those of them at a node that had a part of a command.
+    pub redis_reads_excused: u64,
     /// Checks that a delivered message had not overtaken its write.
     pub redis_messages: u64,
     /// Values in the caches of Redis clients that were compared with their keys.
@@ -67,6 +77,14 @@ pub struct Figures {
     pub queue_answers_in_rounds: u64,
     /// Answers after the end of their era, which are not judged.
     pub queue_answers_excused: u64,
+    /// Grants of the lock in the queue database.
+    pub queue_locks: u64,
+    /// Those of them after a clock had jumped.
+    pub queue_locks_excused: u64,
+    /// Lost disks and logs, and removals, in runs with a queue database.
+    pub queue_losses: u64,
+    /// Those of them that came before the last one was made up for, and so ended an era.
+    pub queue_losses_excused: u64,
     /// Reads of the queue database at `quorum`.
     pub queue_reads: u64,
     /// Rounds whose script took seconds.
@@ -109,8 +127,8 @@ pub struct Figures {
     pub upgrades: u64,
     /// Disks that got a floor of idempotency keys in the future.
     pub floors_harmed: u64,
-    /// Acknowledged writes that were lost without a violation, for each [`Cause`] in order.
-    pub excused: [u64; Cause::ALL.len()],
+    /// Those acknowledged writes that were lost without a violation, for each [`Cause`] in order.
+    pub excused: [u64; Cause::COUNT],
     /// Disks that were replaced by an empty disk, an old image or a copy.
     pub replaced: u64,
     /// Crashes and failed starts because of a full disk.
@@ -164,6 +182,15 @@ impl Figures {
         self.simulated_us += other.simulated_us;
         self.requests += other.requests;
         self.open += other.open;
+        self.acknowledged += other.acknowledged;
+        self.redis_reads += other.redis_reads;
+        self.redis_reads_excused += other.redis_reads_excused;
+        self.queue_locks += other.queue_locks;
+        self.queue_locks_excused += other.queue_locks_excused;
+        self.queue_losses += other.queue_losses;
+        self.queue_losses_excused += other.queue_losses_excused;
+        self.stores += other.stores;
+        self.stores_excused += other.stores_excused;
         self.repeats += other.repeats;
         self.pages += other.pages;
         self.level_reads += other.level_reads;
@@ -257,8 +284,7 @@ impl fmt::Display for Figures {
             f,
             "{runs} runs, {hours:.2} cluster-hours: {requests} requests, {open} with unknown outcome, "
         )?;
-        write!(f, "{repeats} repeated, {pages} pages, {level_reads} reads with a level ")?;
-        write!(f, "({} excused), ", self.level_reads_excused)?;
+        write!(f, "{repeats} repeated, {pages} pages, {level_reads} reads with a level, ")?;
         write!(f, "{} in a region, ", self.region_reads)?;
         write!(f, "{session_reads} in a session, {retries} retries, ")?;
         write!(
@@ -284,9 +310,8 @@ impl fmt::Display for Figures {
         )?;
         write!(
             f,
-            "queue database: {} answers ({} excused), {} in rounds, {} in a region, {} homes, {} reads at quorum, {} long rounds, {} repeats; ",
+            "queue database: {} answers, {} in rounds, {} in a region, {} homes, {} reads at quorum, {} long rounds, {} repeats; ",
             self.queue_answers,
-            self.queue_answers_excused,
             self.queue_answers_in_rounds,
             self.queue_answers_in_region,
             self.queue_homes,
@@ -294,10 +319,10 @@ impl fmt::Display for Figures {
             self.queue_long_rounds,
             self.queue_repeats
         )?;
-        write!(f, "shop: {} sales, {} counters, {} excused, ", self.sales, self.stocks, self.stocks_excused)?;
+        write!(f, "shop: {} sales, {} counters, ", self.sales, self.stocks)?;
         write!(f, "{} edits of documents, ", self.document_edits)?;
-        write!(f, "{} of {} carts ({} excused); ", self.cart_edits, self.carts, self.carts_excused)?;
-        write!(f, "pins: {} writes ({} excused), ", self.pinned_writes, self.pinned_excused)?;
+        write!(f, "{} of {} carts; ", self.cart_edits, self.carts)?;
+        write!(f, "pins: {} writes, ", self.pinned_writes)?;
         write!(f, "{} repeats, {} changed; ", self.pinned_repeats, self.pins_changed)?;
         write!(f, "placement: {} batches inside, {} outside, ", self.placed_batches, self.outside_batches)?;
         write!(f, "{} changed regions, {} disputes; ", self.region_changes, self.disputes)?;
@@ -307,17 +332,12 @@ impl fmt::Display for Figures {
             f,
             "{repairs} repairs, {quarantines} quarantines, {unrepairable} disks replaced at the end, "
         )?;
-        write!(
-            f,
-            "{cut} deltas truncated, {moved} turns that deleted moved copies; acknowledged writes lost: "
-        )?;
-        for ((_, words), count) in Cause::ALL.iter().zip(self.excused) {
-            write!(f, "{count} {words}, ")?;
-        }
+        write!(f, "{cut} deltas truncated, {moved} turns that deleted moved copies; ")?;
         let ordinary = seconds(*agreed_us_max);
         let tiny = seconds(*agreed_tiny_us_max);
         write!(f, "converged within {ordinary:.2} s, with tiny limits {tiny:.2} s, ")?;
-        write!(f, "{} % of the allowed time", self.convergence_percent_max)
+        write!(f, "{} % of the allowed time", self.convergence_percent_max)?;
+        self.excused_shares().try_for_each(|share| write!(f, "\n{share}"))
     }
 }
 

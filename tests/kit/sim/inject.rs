@@ -82,6 +82,7 @@ impl Simulation {
             }
             FaultKind::Clock => {
                 self.machines[at].clock.ahead_ms = self.draw_clock_ms(at);
+                self.has_clock_jumped = true;
             }
             FaultKind::Members => self.change_members(at),
             FaultKind::Shards if self.options.placements && self.rng.faults.random_ratio(2, 3) => {

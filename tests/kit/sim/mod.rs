@@ -38,6 +38,7 @@ mod clients;
 mod plan;
 mod end;
 mod figures;
+mod excuses;
 mod full_disk;
 mod health;
 mod queue;
@@ -268,6 +269,8 @@ struct Simulation {
     roots: HashMap<(ShardId, u64), u128>,
     /// True after the last request of a client and the last fault.
     is_ending: bool,
+    /// True from the first jump of a clock on.
+    has_clock_jumped: bool,
     decisions: Decisions,
     promises: Promises,
     region_level: RegionLevel,
@@ -334,6 +337,7 @@ impl Simulation {
             dots: BTreeSet::new(),
             roots: HashMap::new(),
             is_ending: false,
+            has_clock_jumped: false,
             decisions: Decisions::default(),
             promises: Promises::default(),
             region_level: RegionLevel::default(),

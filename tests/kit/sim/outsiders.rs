@@ -18,9 +18,9 @@ pub(super) struct Outsiders {
 }
 
 impl Outsiders {
-    /// True if some absence has outlasted the grace.
-    pub(super) fn has_given_up(&self) -> bool {
-        !self.absences_us.is_empty()
+    /// True if an absence of a node has outlasted the grace.
+    pub(super) fn is_given_up(&self, node: usize) -> bool {
+        self.absences_us.keys().any(|(absent, _)| *absent == node)
     }
 }
 
@@ -46,7 +46,10 @@ impl Simulation {
         for (&(absent, from_us), &until_us) in &self.outsiders.absences_us {
             let during = self.history.ops.iter().filter(|op| (from_us..=until_us).contains(&op.began));
             let (own, others): (Vec<&Op>, _) = during.partition(|op| op.node as usize == absent + 1);
-            let is_reset = |op: &Op| others.iter().any(|it| it.asked == Asked::TakeAll && it.key == op.key);
+            let is_reset = |op: &Op| {
+                let mut resets = others.iter().filter(|it| it.asked == Asked::TakeAll && it.key == op.key);
+                resets.any(|it| !matches!(it.ended, Some((_, End::Fail { .. }))))
+            };
             let adds = |op: &Op| {
                 matches!(op.asked, Asked::Increment(_))
                     && op.node as usize == absent + 1

@@ -2,7 +2,8 @@
 //! hold.
 //!
 //! - [`Freshness`]: a node has everything that a peer had acknowledged at the time that it names.
-//! - `quorum`: after a majority of the holders had a write, a read with this level includes it.
+//! - `quorum`: a write with this level is on two disks, and a later read with it includes the
+//!   write.
 //! - `all`: a read with this level includes what any holder had acknowledged.
 
 use super::Simulation;
@@ -48,11 +49,14 @@ struct OpenWait {
     map: ClusterMap,
     /// The delta of a write; `None` for a read.
     dot: Option<Dot>,
+    /// Number of times that a disk had lost writes before.
+    losses: u64,
 }
 
 impl Simulation {
     /// Takes note of a write that a node has acknowledged. Some of them have the level `quorum`.
     pub(super) fn promise(&mut self, at: usize, shard: ShardId, dot: Dot) {
+        self.figures.acknowledged += 1;
         let ClusterMap { lineage, epoch, .. } = *self.machines[at].map();
         let holders = self.decisions.maps_since(lineage, epoch).last().and_then(|map| map.holders(shard));
         let is_kept = holders.is_some_and(|holders| !holders.contains(node_id(at)));
@@ -91,7 +95,8 @@ impl Simulation {
         };
         let deadline_ms = self.machines[at].clock.now(self.now_us).mono_ms + WAIT_MS_MAX;
         let map = self.machines[at].map().clone();
-        self.promises.waits.insert(id, OpenWait { shard, level, began_us: self.now_us, map, dot });
+        let losses = self.promises.losses;
+        self.promises.waits.insert(id, OpenWait { shard, level, began_us: self.now_us, map, dot, losses });
         self.enqueue(at, Input::Wait { id, wait: Wait { shard, until, deadline_ms } });
     }
 
@@ -101,7 +106,7 @@ impl Simulation {
         let Some(open) = self.promises.waits.remove(&id) else {
             return self.continue_session(at, id, waited);
         };
-        let OpenWait { shard, level, began_us, map: first_map, dot } = open;
+        let OpenWait { shard, level, began_us, map: first_map, dot, losses } = open;
         let lineage = first_map.lineage;
         // Clusters that meet, and recoveries, begin anew. A shard may have moved away since.
         let is_current = self.machines[at].map().lineage == lineage && self.machines[at].node.serves(shard);
@@ -110,6 +115,19 @@ impl Simulation {
         }
         let copied = self.promises.copied.entry(shard).or_default();
         if let Some(dot) = dot {
+            let has_several = |map: &ClusterMap| {
+                map.members.keys().filter(|node| map.serves(**node, shard, self.plan.config.shards)).count()
+                    > 1
+            };
+            let needs_two = has_several(&first_map)
+                && self.decisions.maps_since(lineage, first_map.epoch).all(has_several);
+            let disks = self.machines.iter().filter(|machine| machine.has(shard, dot)).count();
+            if needs_two && disks < 2 && losses == self.promises.losses {
+                return Err(format!(
+                    "n{} confirms {dot:?} of {shard:?} at {level:?}, which one disk has",
+                    at + 1
+                ));
+            }
             copied.push((self.now_us, lineage, dot));
             return Ok(());
         }
@@ -235,12 +253,20 @@ impl Simulation {
         self.promises.losses += 1;
         self.count_loss_in_region(at);
         self.forget_keyed_increments(at);
-        self.forget_expiring_writes();
-        self.sessions.clear();
+        if at < self.plan.data_nodes() {
+            self.forget_expiring_writes();
+        }
+        // A session goes on while another node has all that it has seen.
+        self.sessions.retain(|shard, session| {
+            let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
+            others.any(|(_, machine)| session.is_kept_by(machine, *shard))
+        });
         // If shards move, others may have handed over to it what they had acknowledged.
         let may_move = self.plan.has(FaultKind::Shards);
-        for acknowledged in self.promises.acknowledged.values_mut() {
-            acknowledged.retain(|write| write.by != at && !may_move);
+        for (shard, acknowledged) in &mut self.promises.acknowledged {
+            acknowledged.retain(|write| {
+                write.by != at && (!may_move || self.machines[write.by].has(*shard, write.dot))
+            });
         }
         // An old disk may bring back what all holders have lost. A node may not know yet that it
         // was removed.

@@ -121,13 +121,16 @@ impl Simulation {
     }
 
     /// Returns the number of disks that the region of a write may still lose; `None` if the promise
-    /// has ended. The removal of a node ends it, and so does a move from or to a single holder.
+    /// has ended. The removal of a holder ends it, and so does a move from or to a single holder.
     fn spare_disks(&self, write: &RegionRequest) -> Option<usize> {
         let maps = self.decisions.maps_since(write.lineage, write.epoch);
         let first = maps.clone().next()?;
         let mut spare = 1;
         for map in maps {
-            let is_removed = |node: usize| map.removed.contains_key(&node_id(node));
+            let is_removed = |node: usize| {
+                map.removed.contains_key(&node_id(node))
+                    && first.serves(node_id(node), write.shard, self.plan.config.shards)
+            };
             let has_moved = map.holders_since(write.shard) != first.holders_since(write.shard);
             if self.holders_in(map, write) < 2 {
                 spare = 0;

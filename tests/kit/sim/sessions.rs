@@ -1,7 +1,7 @@
 //! Sessions: clients that hop between nodes, and see everything that they have seen before.
 
 use super::Simulation;
-use super::machine::node_id;
+use super::machine::{Machine, node_id};
 use super::plan::SECOND;
 use super::promises::WAIT_MS_MAX;
 use meridian_core::base::id::{RequestId, ShardId};
@@ -19,6 +19,13 @@ pub(super) struct Session {
     /// The cluster that the node belonged to which has shown it this, if it had joined one.
     lineage: Option<Lineage>,
     open: Option<Open>,
+}
+
+impl Session {
+    /// True if a machine has everything that the client has seen.
+    pub(super) fn is_kept_by(&self, machine: &Machine, shard: ShardId) -> bool {
+        machine.durable.get(shard).is_some_and(|durable| durable.shown().includes(&self.seen))
+    }
 }
 
 /// A request that waits until the node has what the session has seen.

@@ -48,8 +48,15 @@ impl Simulation {
         for watcher in 0..self.watchers.len() {
             let at = self.rng.watchers.random_range(0..self.plan.data_nodes());
             // After its cursor is lost, a watcher begins with a listing.
+            self.watchers[watcher].ahead = 0;
             for _ in 0..=AHEAD_MAX + 1 {
                 self.read_changes(at, watcher)?;
+                if self.watchers[watcher].ahead > 0 && self.promises.losses == 0 {
+                    return Err(format!(
+                        "feed: n{} lacks what a cursor names, though no disk was lost",
+                        at + 1
+                    ));
+                }
             }
             let existing =
                 list(&self.machines[at], &self.plan).map_err(|error| format!("feed: {error:?}"))?;

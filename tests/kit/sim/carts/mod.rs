@@ -81,7 +81,6 @@ impl Simulation {
         }
         if self.carts.0.last().is_none_or(|cart| cart.writes == WRITES) {
             let mut cart = Cart::default();
-            cart.ledger.may_lack = expires(self.carts.0.len());
             cart.ledger.has_moves = self.rng.carts.random_ratio(1, 3);
             self.carts.0.push(cart);
         }
@@ -124,6 +123,7 @@ impl Simulation {
         let mut write = WriteRequest::of(Write::Json(vec![intent.op.clone()]));
         (write.named, write.context) = (Some(Type::Json), intent.context.clone());
         if expires(number) && rng.random_ratio(1, 3) {
+            cart.ledger.may_lack = true;
             write.lifetime =
                 Ttl::from_ms(rng.random_range(200..1_500)).map_or(Lifetime::Usual, Lifetime::Ttl);
         }
@@ -171,13 +171,11 @@ impl Simulation {
                     (self.machines[at].replica(shard).vector().expanded(), self.ask(at, read(number))?);
                 all.push(self.judge_cart(at, number, &reply, &vector)?.ok_or("a cart cannot be read")?);
             }
-            // The clocks of two nodes may differ on whether a cart has expired.
-            let expires = expires(number);
-            if !expires && all.iter().any(|cart| *cart != all[0]) {
+            if all.iter().any(|cart| *cart != all[0]) {
                 return Err(format!("the nodes show the cart {number} as {all:?}"));
             }
-            self.figures.carts += u64::from(!expires);
-            self.figures.carts_excused += u64::from(!expires && self.carts.0[number].ledger.may_lack);
+            self.figures.carts += u64::from(!expires(number));
+            self.figures.carts_excused += u64::from(!expires(number) && self.carts.0[number].ledger.may_lack);
         }
         Ok(())
     }

@@ -9,6 +9,9 @@ use rand::RngExt;
 /// Minimum jump of a wrong clock. It is longer than every time to live.
 const JUMP_MS: i64 = 2 * DAY_MS as i64;
 
+/// Maximum error of an agreed time: most clocks are wrong by up to 5 s, and their reports are late.
+const AGREED_ERROR_MS_MAX: u64 = 10_000;
+
 /// Returns the time of a clock that is right.
 pub(super) fn true_ms(now_us: u64) -> u64 {
     MachineClock::default().now(now_us).wall_ms
@@ -45,7 +48,8 @@ impl Simulation {
         let now = machine.clock.now(self.now_us);
         let time_ms = machine.node.cluster_time(now).0;
         let must_be_right = machine.node.agreed_time(now).is_some() && machine.map().data_nodes().count() > 1;
-        if must_be_right && !self.is_about_right(time_ms) { true_ms(self.now_us) } else { time_ms }
+        let is_right = time_ms.abs_diff(true_ms(self.now_us)) <= AGREED_ERROR_MS_MAX;
+        if must_be_right && !is_right { true_ms(self.now_us) } else { time_ms }
     }
 
     /// Returns the time for a node's stamps: its own clock, unless that is wrong by days.

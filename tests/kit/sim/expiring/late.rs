@@ -11,7 +11,6 @@ use super::items::{Intent, numbers};
 use super::ledger::{LedgerEntry, NEVER};
 use crate::sim::Simulation;
 use crate::sim::machine::{Machine, node_id};
-use crate::sim::plan::FaultKind;
 use meridian_core::causal::cell::Type;
 
 /// Interval between searches for late writes, in milliseconds.
@@ -80,7 +79,10 @@ impl Simulation {
             let copies = holders.clone().filter(has).count();
             let is_everywhere = copies == holders.clone().count();
             // While a shard moves, nodes count different majorities.
-            let has_majority = 2 * copies > holders.clone().count() && !self.plan.has(FaultKind::Shards);
+            let mut moves = self.machines.iter().map(|machine| machine.map().holders(key.shard));
+            let first = moves.next().flatten();
+            let is_moving = first.is_some_and(|it| it.next.is_some()) || moves.any(|other| other != first);
+            let has_majority = 2 * copies > holders.clone().count() && !is_moving;
             let due_ms = key.due_ms(index);
             let is_late = if key.has_lost_holder || copies == 0 {
                 due_ms <= now_ms

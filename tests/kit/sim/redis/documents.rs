@@ -25,6 +25,7 @@ const SUM: usize = 2;
 const LAST: usize = 3;
 
 pub(super) struct DocumentEdit {
+    node: usize,
     dot: Dot,
     /// The place to which it has added its value.
     adds: Option<usize>,
@@ -62,6 +63,7 @@ impl Simulation {
                 _ => 0,
             };
             self.redis.documents[number].push(DocumentEdit {
+                node: at,
                 dot,
                 adds: (choice >= 5).then_some(place),
                 removes,
@@ -107,14 +109,14 @@ impl Simulation {
         let edits = self.redis.documents[number].iter().enumerate();
         let applied: Vec<_> =
             edits.filter(|(_, edit)| self.made(at, shard, edit.dot.origin) >= edit.dot.seq).collect();
-        let late = late_increments(&applied);
+        let late = late_increments(&applied, |node| {
+            self.redis.given_up.contains(&node) || self.outsiders.is_given_up(node)
+        });
         let mut left = [0_u64; 4];
         for (id, edit) in applied {
             left = left.map(|bits| bits & !edit.removes);
             edit.adds.into_iter().for_each(|place| left[place] |= 1 << id);
         }
-        // A node outside the cluster that returns late loses its increments of deleted numbers.
-        self.redis.has_given_up |= self.outsiders.has_given_up();
         for (place, (name, _)) in PLACES.iter().enumerate() {
             let value = document.child("in").and_then(|inner| inner.child(name)).unwrap_or(json("0"));
             let members = value.members().map(|members| members.into_values().collect());
@@ -123,7 +125,7 @@ impl Simulation {
                 .map(|count| (0..count).filter_map(|at| value.child(&at.to_string())).collect());
             let parts = members.or(items).unwrap_or(vec![value]);
             let shown: u64 = parts.iter().map(|part| part.as_str().parse::<u64>().unwrap_or(0)).sum();
-            let may_lack = place == LAST && shown > 0 || place == SUM && self.redis.has_given_up;
+            let may_lack = place == LAST && shown > 0;
             if shown & !left[place] != 0 || left[place] & !shown & !late != 0 && !may_lack {
                 return Err(format!(
                     "n{} shows {document:?} as d{number}, where `{name}` must add up to {}",
@@ -163,14 +165,17 @@ impl Simulation {
     }
 }
 
-/// Returns the increments that were lost, and may have returned after the purge of their slot: an
-/// earlier increment of their author was removed.
-fn late_increments(edits: &[(usize, &DocumentEdit)]) -> u64 {
+/// Returns the increments that were lost or whose node was given up, and may have returned after
+/// the purge of their slot: an earlier increment of their author was removed.
+fn late_increments(edits: &[(usize, &DocumentEdit)], is_given_up: impl Fn(usize) -> bool) -> u64 {
     let removed = edits.iter().fold(0, |bits, (_, edit)| bits | edit.removes);
     let increments = || edits.iter().filter(|(_, edit)| edit.adds == Some(SUM));
     let has_spent_slot =
         |dot: Dot| increments().any(|(id, other)| other.dot.origin == dot.origin && removed >> id & 1 == 1);
-    increments().filter(|(_, edit)| edit.was_lost && has_spent_slot(edit.dot)).map(|(id, _)| 1 << id).sum()
+    increments()
+        .filter(|(_, edit)| (edit.was_lost || is_given_up(edit.node)) && has_spent_slot(edit.dot))
+        .map(|(id, _)| 1 << id)
+        .sum()
 }
 
 /// Returns an edit. The first two choices remove all places, the next three one, and the others

@@ -1,6 +1,5 @@
 //! The requests of the clients of a queue database.
 
-use super::super::plan::FaultKind;
 use super::era_keys::{LOCK_US, RequestResult};
 use super::homes::{Client, DATABASE};
 use super::{Simulation, command_in};
@@ -150,7 +149,7 @@ impl Simulation {
         let mut lost = task.map(|task| format!("the task {task}"));
         if let Some(key) = keys.chain.permanent(sight.last()).filter(|_| client.era.has_rounds)
             && self.run_in_queue(client, [format!("EXISTS brief{key}")])? == Some([false.into()])
-            && !self.plan.has(FaultKind::Clock)
+            && !self.has_clock_jumped
         {
             lost = Some(format!("the permanent key brief{key}"));
         }

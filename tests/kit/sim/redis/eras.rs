@@ -63,6 +63,8 @@ impl Simulation {
             .filter(|map| was_only_copy || !self.can_lose(map, node_id(at)))
             .map(|map| map.lineage)
             .collect();
+        self.figures.queue_losses += u64::from(self.options.queues);
+        self.figures.queue_losses_excused += u64::from(self.options.queues && !ended.is_empty());
         for lineage in ended {
             self.redis.homes.era_ends.ends.entry(lineage).or_default().0 += 1;
         }
@@ -92,7 +94,11 @@ impl Simulation {
                 && !is_uncopied(node)
                 && earlier.clone().all(|map| Some(self.queue_holders(map)) == holders)
         };
-        if !removed.all(|(node, _)| is_spared(*node)) {
+        let is_counted = self.options.queues && removed.clone().next().is_some();
+        let ends_era = !removed.all(|(node, _)| is_spared(*node));
+        self.figures.queue_losses += u64::from(is_counted);
+        self.figures.queue_losses_excused += u64::from(is_counted && ends_era);
+        if ends_era {
             self.redis.homes.era_ends.ends.entry(map.lineage).or_default().1.insert(map.epoch);
         }
     }

@@ -165,7 +165,9 @@ impl Simulation {
             return Ok(());
         } else if !is_home || machine.node.begin_round(now, shard) != RoundStart::Begun {
             if self.rng.redis.random_ratio(1, 3) {
-                self.read_tasks(Client { at, home, era: self.era(at, tenure.has_rounds) })?;
+                // A node that was never the home has no tenure that would know of the switch.
+                let has_rounds = self.machines[at].node.versions().own().has_format(11);
+                self.read_tasks(Client { at, home, era: self.era(at, has_rounds) })?;
             }
             return Ok(());
         }
@@ -387,7 +389,11 @@ impl Simulation {
         if !is_present {
             return Ok(());
         }
-        let has_sound_clocks = !self.plan.has(FaultKind::Clock);
+        let has_sound_clocks = !self.has_clock_jumped;
+        if let RequestResult::Locked(..) = result {
+            self.figures.queue_locks += 1;
+            self.figures.queue_locks_excused += u64::from(!has_sound_clocks);
+        }
         let keys = self.redis.homes.keys(*era);
         if let Awaited::Sync(_, Some(last)) = awaits {
             keys.answered = Some(*last);

@@ -31,6 +31,7 @@ use meridian_redis::store::Audience;
 use meridian_redis::terms::Terms;
 use publications::{Announcements, LastWrite};
 use rand::RngExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Number of keys that clients write at a time.
@@ -58,8 +59,8 @@ pub(super) struct RedisClients {
     round_written_ms: u64,
     /// The edits of each document. Clients write the last one.
     documents: Vec<Vec<documents::DocumentEdit>>,
-    /// True once the grace of a node outside the cluster has ended.
-    has_given_up: bool,
+    /// The removed nodes whose grace has ended.
+    given_up: BTreeSet<usize>,
 }
 
 impl Simulation {
@@ -147,7 +148,7 @@ impl Simulation {
         if map.removed.is_empty() || now.0 < map.removed_ms + self.plan.config.expiry_grace_ms {
             return;
         }
-        self.redis.has_given_up = true;
+        self.redis.given_up.extend(map.removed.keys().map(|removed| index_of(*removed)));
         for key in 0..self.redis.keys.len() {
             let Some(replica) = machine.node.replica(self.shard_of_redis_key(key)) else { continue };
             for removed in map.removed.keys() {
@@ -261,7 +262,11 @@ impl Simulation {
         let replies: Vec<_> =
             commands.iter().map(|line| self.run_redis(at, line)).collect::<Result<_, _>>()?;
         let ttl = self.run_redis(at, &format!("TTL {key}"))?;
-        let Some(applied) = self.applied_edits(at, key) else { return Ok(replies) };
+        self.figures.redis_reads += 1;
+        let Some(applied) = self.applied_edits(at, key) else {
+            self.figures.redis_reads_excused += 1;
+            return Ok(replies);
+        };
         let is_raced = self.redis.keys[key].judge_time(applied, &ttl);
         self.figures.redis_times +=
             u64::from(is_raced.map_err(|why| format!("n{}, Redis key {key}: {why}", at + 1))?);

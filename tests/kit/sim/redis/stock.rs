@@ -5,8 +5,8 @@
 //! - A node that was removed while it was stopped sells nothing.
 //! - When the faults have ended, one node can sell all that is left.
 //!
-//! The first one has the exceptions of `docs/types.md`: a removed node has writes that the members
-//! lack, or a write returns that was lost with a disk.
+//! The first one has the exceptions of `docs/promises.md`: a removed node or another cluster has
+//! writes that the members lack, or a write returns that was lost with a disk.
 
 use super::super::plan::SECOND;
 use super::{Simulation, node_id};
@@ -188,12 +188,17 @@ impl Simulation {
         Ok(Some(value))
     }
 
-    /// Excuses the counters to which a node outside this one's cluster may have written unseen.
+    /// Excuses the counters to which a removed node, or one of another cluster, may have written
+    /// unseen.
     fn excuse_outsiders(&mut self, at: usize) {
         let (map, in_use) = (self.machines[at].map(), self.items_in_use());
         let is_inside = |node: &usize| map.members.contains_key(&node_id(*node));
+        let is_outside = |node: &usize| {
+            let is_foreign = !is_inside(node) && self.machines[*node].map().lineage != map.lineage;
+            is_foreign || map.removed.contains_key(&node_id(*node))
+        };
         for ((shard, origin), (node, last)) in
-            self.redis.shops.made.iter().filter(|(_, (node, _))| !is_inside(node))
+            self.redis.shops.made.iter().filter(|(_, (node, _))| is_outside(node))
         {
             let has = |node: usize, dot: Dot| self.machines[node].has(*shard, dot);
             let last = Dot::new(*origin, self.made(*node, *shard, *origin).min(*last));

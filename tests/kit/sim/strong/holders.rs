@@ -8,7 +8,7 @@
 //! lease.
 
 use super::calls::{RecordedCall, StrongFigures};
-use super::clients::{lock_of, lost_us};
+use super::clients::lock_of;
 use super::ledger::Ledger;
 use super::revisions::EndedLeases;
 use meridian_core::base::name::Key;
@@ -72,7 +72,8 @@ fn guarded_until(lineage: Lineage, ledger: &Ledger, calls: &[RecordedCall]) -> B
         for (_, end) in recorded.confirmed(lineage).chain(inherited) {
             if let Ok(StrongReply::Lease { id, ttl_ms }) = end.answer.result {
                 let until_us = guarded.entry(id).or_default();
-                *until_us = lost_us(recorded.began_us, ttl_ms).max(*until_us);
+                // The clock of a leader may run fast by a hundredth.
+                *until_us = (recorded.began_us + ttl_ms * 990).max(*until_us);
             }
         }
     }

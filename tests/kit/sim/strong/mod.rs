@@ -130,6 +130,8 @@ impl Simulation {
         self.check_leaders().map_err(|violation| format!("leaders: {violation}"))?;
         self.check_all_answered()?;
         let StrongKeys { calls, ledgers, plan, .. } = &self.strong;
+        self.figures.stores += ledgers.len() as u64;
+        self.figures.stores_excused += ledgers.values().filter(|ledger| ledger.has_lost_rows).count() as u64;
         for (lineage, ledger) in ledgers.iter().filter(|(_, ledger)| !ledger.has_lost_rows) {
             let leases = revisions::check(*lineage, ledgers, &calls.all, plan)
                 .map_err(|violation| format!("revisions: {violation}"))?;
