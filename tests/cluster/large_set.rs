@@ -50,8 +50,29 @@ fn timed_quiet_a_large_set_is_deleted_and_purged_while_others_write() {
     if sized(false, true) {
         compare_times(&node);
     } else {
-        delete_under_load(&node, &mut connect(node.address()), 0);
+        check_answers(&node);
     }
+}
+
+/// Deletes a set while other clients write, and waits for its purge.
+fn check_answers(node: &NodeProcess) {
+    fill(node, "set", MEMBERS_OF_ROUND);
+    let (address, stop) = (node.address(), &AtomicBool::new(false));
+    thread::scope(|scope| {
+        (0..OTHERS).for_each(|other| drop(scope.spawn(move || ask(address, other, stop))));
+        let purged = scope.spawn(|| delete_and_purge(node, &mut connect(address), "set")).join();
+        stop.store(true, Ordering::Relaxed);
+        purged.expect("the set is purged");
+    });
+}
+
+/// Returns the times of a set's DELETE and of its purge.
+fn delete_and_purge(node: &NodeProcess, client: &mut Client, key: &str) -> [Duration; 2] {
+    let began = Instant::now();
+    let deleted = delete(client, key);
+    let tombstones = node.metric("meridian_range_tombstones").expect("the metric exists");
+    assert_eq!(tombstones, 1, "the set is not purged yet");
+    [deleted, wait_purged(node, began)]
 }
 
 fn compare_times(node: &NodeProcess) {
@@ -115,13 +136,7 @@ fn delete_under_load(
         thread::park_timeout(TIME_BEFORE);
         let small = delete(client, "small");
         let began = Instant::now();
-        let deleted = delete(client, &key);
-        assert_eq!(
-            node.metric("meridian_range_tombstones").expect("the metric exists"),
-            1,
-            "the set is not purged yet"
-        );
-        let purged = wait_purged(node, began);
+        let [deleted, purged] = delete_and_purge(node, client, &key);
         stop.store(true, Ordering::Relaxed);
         println!("round {round}: DELETE in {deleted:?}, purged in {purged:?}");
         let waited: Vec<RequestTime> =

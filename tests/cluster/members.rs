@@ -226,7 +226,7 @@ fn timed_quiet_no_request_fails_while_leaders_are_killed_and_voters_are_lost() {
     left.wait_for("/v1/cluster/convergence", "\"converged\":true");
     load.is_over.store(true, Ordering::Relaxed);
     let requests: Vec<usize> = clients.into_iter().map(|client| client.join().unwrap()).collect();
-    println!("requests to each node: {requests:?}");
+    assert!(requests.iter().all(|count| *count > 0), "requests to each node: {requests:?}");
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use meridian_chaos::measure::regions::{RegionalCluster, ValueKind};
 use meridian_chaos::measure::shop::{self, ShopArgs};
-use meridian_chaos::measure::soak::{self, SoakArgs};
 use meridian_harness::{NodeProcess, Scratch, sized, wait_until};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
@@ -58,13 +57,4 @@ fn a_shop_sells_exactly_its_stock_and_loses_no_job_or_edit_through_cuts_and_rest
     let args = ShopArgs { items: sized(1_000, 10_000), seconds: sized(2, 10) };
     let report = shop::measure(Scratch::new("shop").path(), &args).unwrap();
     assert!(report.has_passed, "{}", report.table);
-}
-
-/// Nothing has settled after so short a time, and the restarts excuse nearly every failed request.
-/// Only `make soak` judges both.
-#[test]
-#[cfg(target_os = "linux")]
-fn a_short_soak_completes_a_round_of_each_client_and_keeps_its_watchers_right() {
-    let report = soak::measure(Scratch::new("soak").path(), &SoakArgs { seconds: 30 }, |_| {}).unwrap();
-    assert_eq!(report.violations, [""; 0], "{}", report.table);
 }

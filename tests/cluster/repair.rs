@@ -137,6 +137,12 @@ fn restart_under_load(cluster: &mut Cluster) -> usize {
     written
 }
 
+/// Checks that the repaired node counts each increment of [`write_until_stopped`] once.
+fn check_count(cluster: &Cluster, written: usize) {
+    let count = cluster.request(N3, "GET", "/v1/kv/repair/count", "").expect("there were increments");
+    assert_eq!(count.text(), written.to_string());
+}
+
 #[test]
 fn a_node_is_repaired_under_load_if_the_logs_were_truncated() {
     let scratch = Scratch::new("repair-away");
@@ -149,11 +155,8 @@ fn a_node_is_repaired_under_load_if_the_logs_were_truncated() {
         .for_each(|node| node.wait_for_metric(TRUNCATED, |deltas| deltas as usize >= CHANGES));
     let written = restart_under_load(&mut cluster);
     check(&cluster, &paths);
-    let n3 = &cluster.nodes[N3];
-    let repairs = n3.metric("meridian_repairs_total").expect("the metric exists");
-    let rows = n3.metric("meridian_repair_rows_total").expect("the metric exists");
-    println!("{repairs} repairs transferred {rows} rows during {written} writes");
-    assert!(rows > 0 && written > 0);
+    check_count(&cluster, written);
+    assert!(cluster.nodes[N3].metric("meridian_repair_rows_total").expect("the metric exists") > 0);
 }
 
 #[test]
@@ -171,10 +174,7 @@ fn an_empty_node_is_repaired_under_load() {
     cluster.nodes[N3].add_option("--join", &peer);
     let written = restart_under_load(&mut cluster);
     check(&cluster, &paths);
-    let n3 = &cluster.nodes[N3];
-    let repairs = n3.metric("meridian_repairs_total").expect("the metric exists");
-    println!("{repairs} repairs during {written} writes");
-    assert!(written > 0);
+    check_count(&cluster, written);
 }
 
 // -- the cost of a repair ----------------------------------------------------------------

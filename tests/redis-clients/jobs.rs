@@ -129,7 +129,7 @@ impl Library {
             if outages == 0 {
                 (answered.len(), twice) == (count, 0)
             } else {
-                answered.len() > count * 9 / 10
+                answered.len() > count * 9 / 10 && twice <= count / 100
             },
             "{summary}"
         );

@@ -106,7 +106,9 @@ fn a_lock_has_one_holder() -> Result<()> {
     })?;
     answers.sort_by_key(|(_, answered, _)| *answered);
     let pauses = answers.windows(2).map(|pair| pair[1].1 - pair[0].1).filter(|pause| pause.as_secs() > 0);
-    println!("times without an answer: {:.1?}", Vec::from_iter(pauses));
+    let pauses = Vec::from_iter(pauses);
+    println!("times without an answer: {pauses:.1?}");
+    ensure!(pauses.iter().all(|pause| *pause < OUTAGE / 2), "the other nodes have waited for the struck one");
     answers.retain(|(.., is_granted)| *is_granted);
     // Each grant lies between its request and its answer. Times have whole milliseconds.
     let is_apart = |pair: &[(Instant, Instant, bool)]| {

@@ -78,7 +78,8 @@ impl Promise {
             Promise::Written => unwritten(log, column),
             Promise::Fresh => behind(log, column, |probe| {
                 (probe.action == Action::Beat && probe.end == ProbeEnd::Wrote).then_some(probe)
-            }),
+            })
+            .or_else(|| lost_session(log, column)),
             Promise::Forward => behind(log, column, |probe| match probe.end {
                 // The token of such an answer is not kept.
                 ProbeEnd::Found(Some(number)) if !probe.is_abroad() => log.probes.get(number),
@@ -134,6 +135,15 @@ fn may_be_lost(log: &ProbeLog, entry: &ProbeCall) -> bool {
         *node == entry.node && (entry.began..entry.ended + REPLICATION_US_MAX).contains(at)
     };
     entry.column.needs_one_disk(log.nodes_per_region) && log.replaced.iter().any(is_destroyed)
+}
+
+/// Finds a session that was given up although no disk had been lost.
+fn lost_session(log: &ProbeLog, column: Column) -> Option<String> {
+    let is_lost = |probe: &&ProbeCall| {
+        probe.end == ProbeEnd::Refused("session_lost".into())
+            && log.replaced.iter().all(|(at, _)| *at > probe.ended)
+    };
+    log.of(column).find(is_lost).map(|probe| format!("request {} has lost its session", probe.number))
 }
 
 fn unwritten(log: &ProbeLog, column: Column) -> Option<String> {

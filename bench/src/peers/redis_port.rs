@@ -75,7 +75,8 @@ pub(super) fn one_node(
         eprintln!("Loading: {name}");
         address.iter().try_for_each(|address| load.prepare(*address, peers.load_time))?;
     }
-    let single = WRITES.into_iter().chain(["LPOP", "GET"]).map(|command| CommandLoad { command, ..load });
+    // Single GETs would measure the limit of `redis-benchmark`.
+    let single = WRITES.into_iter().chain(["LPOP"]).map(|command| CommandLoad { command, ..load });
     let pipelined = ["SET", "INCR", "GET"].map(|command| CommandLoad { command, pipeline: PIPELINE, ..load });
     single.chain(pipelined).map(|load| load.race("", &servers)).collect()
 }

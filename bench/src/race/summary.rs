@@ -68,11 +68,6 @@ impl Standing {
         };
         Standing { work: work.into(), lines: programs.into_iter().enumerate().map(line).collect() }
     }
-
-    /// Returns the rate of a program in each round.
-    pub(crate) fn rates(&self, program: usize) -> &[f64] {
-        &self.lines[program].rounds_per_second
-    }
 }
 
 fn median(heats: &[Heat]) -> Heat {

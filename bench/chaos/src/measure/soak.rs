@@ -81,8 +81,12 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
             .inspect_err(|_| is_aborted.store(true, Ordering::Relaxed))?;
         for (load, clients) in LOADS.iter().zip(clients) {
             let sent: Vec<_> = clients.into_iter().map(result_of).collect::<Result<_>>()?;
-            for (time, result) in sent.into_iter().flatten() {
-                let is_disturbed = outages.iter().any(|it| it.start < time.end && time.start < it.end);
+            let at_nodes =
+                sent.into_iter().enumerate().flat_map(|(at, sent)| sent.into_iter().map(move |it| (at, it)));
+            for (at, (time, result)) in at_nodes {
+                let is_disturbed = outages.iter().any(|(node, it)| {
+                    (*node == at || load.needs_peers) && it.start < time.end && time.start < it.end
+                });
                 match result {
                     Ok(()) => periods.add_latency(load.name, &time),
                     Err(error) => violations.extend((!is_disturbed).then(|| format!("{error:#}"))),
@@ -98,13 +102,14 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
     Ok(SoakReport { table, grown, short_logs, violations })
 }
 
-/// Measures and restarts the nodes. Returns the times in which requests may fail.
+/// Measures and restarts the nodes. Returns each restarted node, with the time in which requests
+/// may fail.
 fn operate(
     cluster: &mut Cluster,
     hours: &Range<Instant>,
     periods: &mut Periods,
     mut report: impl FnMut(u32),
-) -> Result<Vec<Range<Instant>>> {
+) -> Result<Vec<(usize, Range<Instant>)>> {
     let mut outages = Vec::new();
     for sample in 0..PERIODS * SAMPLES {
         let due = hours.start + (hours.end - hours.start) * (2 * sample + 1) / (2 * PERIODS * SAMPLES);
@@ -118,7 +123,7 @@ fn operate(
             let status = if turn == 0 { node.terminate() } else { node.kill() }?;
             ensure!(turn > 0 || status.success(), "{} has ended with {status}", node.name());
             node.restart()?;
-            outages.push(began..Instant::now() + FAILOVER);
+            outages.push((1 + turn, began..Instant::now() + FAILOVER));
         }
         if (sample + 1).is_multiple_of(SAMPLES) {
             report((sample + 1) / SAMPLES);

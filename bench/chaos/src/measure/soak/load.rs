@@ -20,6 +20,8 @@ const CONNECTION_ROUNDS: u32 = 20;
 /// The requests that a client in each region repeats.
 pub(super) struct SoakLoad {
     pub(super) name: &'static str,
+    /// True if a request may fail while another node restarts.
+    pub(super) needs_peers: bool,
     /// The Redis database, or `None` for HTTP.
     database: Option<u8>,
     /// Time between two rounds.
@@ -33,6 +35,7 @@ pub(super) struct SoakLoad {
 pub(super) const LOADS: [SoakLoad; 5] = [
     SoakLoad {
         name: "HTTP",
+        needs_peers: false,
         database: None,
         interval: Duration::from_millis(250),
         value_bytes: 8_000,
@@ -55,6 +58,7 @@ pub(super) const LOADS: [SoakLoad; 5] = [
     },
     SoakLoad {
         name: "Redis",
+        needs_peers: false,
         database: Some(0),
         interval: Duration::from_millis(250),
         value_bytes: 4_000,
@@ -75,6 +79,7 @@ pub(super) const LOADS: [SoakLoad; 5] = [
     },
     SoakLoad {
         name: "queue database",
+        needs_peers: true,
         database: Some(16),
         interval: Duration::from_secs(1),
         value_bytes: 1_000,
@@ -88,6 +93,7 @@ pub(super) const LOADS: [SoakLoad; 5] = [
     // The values fill the history of 64 MiB in the first two periods of an hour.
     SoakLoad {
         name: "strong keys",
+        needs_peers: true,
         database: None,
         interval: Duration::from_secs(1),
         value_bytes: 40_000,
@@ -97,6 +103,7 @@ pub(super) const LOADS: [SoakLoad; 5] = [
     },
     SoakLoad {
         name: "quorum in a placement",
+        needs_peers: true,
         database: None,
         interval: Duration::from_millis(500),
         value_bytes: 1_000,
