@@ -8,7 +8,7 @@ use meridian_tests::checker;
 use meridian_tests::faults::{FAULTS, Fault};
 use meridian_tests::history::History;
 use meridian_tests::seeds::cores;
-use meridian_tests::sim::{self, FaultKind, Figures, Options};
+use meridian_tests::sim::{self, Cause, FaultKind, Figures, Options};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Mutex;
@@ -66,6 +66,10 @@ fn three_cluster_hours_have_no_violation() {
         figures.moved,
     ];
     assert!(happened.iter().all(|count| *count > 10), "too few events: {figures}");
+    // The caps allow for all modes. In this one, these causes are rarer.
+    for cause in [Cause::Unread, Cause::Outside] {
+        assert!(figures.excused[cause as usize] * 1_000 < figures.requests, "{cause:?}: {figures}");
+    }
     let strong = figures.strong;
     // Only runs that are spent on strong keys end with the checker `leaders`.
     let missing = strong.counts().into_iter().filter(|(count, _)| *count == 0).map(|(_, name)| name);

@@ -39,40 +39,35 @@ impl Figures {
         let lost = |cause: Cause| self.excused[cause as usize];
         let expiring = self.judged.iter().fold((0, 0), |sum, it| (sum.0 + it.excused, sum.1 + it.reads));
         let shares = [
-            (
-                "writes: lost with the only disk that had them",
-                lost(Cause::Replaced),
-                self.acknowledged,
-                100.0,
-            ),
+            ("writes: lost with the only disk that had them", lost(Cause::Replaced), self.acknowledged, 35.0),
             (
                 "writes: in a shard that no peer could repair",
                 lost(Cause::Unrepairable),
                 self.acknowledged,
-                100.0,
+                1.0,
             ),
-            ("writes: in a damaged log", lost(Cause::Unread), self.acknowledged, 100.0),
-            ("writes: late increments of removed nodes", lost(Cause::Outside), self.acknowledged, 100.0),
-            ("pinned writes: lost with their only disk", self.pinned_excused, self.pinned_writes, 100.0),
-            ("reads at quorum: after two removals", self.level_reads_excused, self.level_reads, 100.0),
-            ("reads of expiring keys: after a late write", expiring.0, expiring.1, 100.0),
-            ("carts: edited before the switch", self.carts_excused, self.carts, 100.0),
-            ("bounded counters: after a lost sale or a removal", self.stocks_excused, self.stocks, 100.0),
-            ("strong stores: recovered from damage", self.stores_excused, self.stores, 100.0),
+            ("writes: in a damaged log", lost(Cause::Unread), self.acknowledged, 1.0),
+            ("writes: late increments of removed nodes", lost(Cause::Outside), self.acknowledged, 0.5),
+            ("pinned writes: lost with their only disk", self.pinned_excused, self.pinned_writes, 20.0),
+            ("reads at quorum: after two removals", self.level_reads_excused, self.level_reads, 0.1),
+            ("reads of expiring keys: after a late write", expiring.0, expiring.1, 25.0),
+            ("carts: edited before the switch", self.carts_excused, self.carts, 25.0),
+            ("bounded counters: after a lost sale or a removal", self.stocks_excused, self.stocks, 20.0),
+            ("strong stores: recovered from damage", self.stores_excused, self.stores, 10.0),
             (
                 "reads of Redis keys: with a part of a command",
                 self.redis_reads_excused,
                 self.redis_reads,
-                100.0,
+                12.0,
             ),
             (
                 "losses in a queue database: too soon after another",
                 self.queue_losses_excused,
                 self.queue_losses,
-                100.0,
+                80.0,
             ),
-            ("its answers: under way at such a loss", self.queue_answers_excused, self.queue_answers, 100.0),
-            ("its locks: after the jump of a clock", self.queue_locks_excused, self.queue_locks, 100.0),
+            ("its answers: under way at such a loss", self.queue_answers_excused, self.queue_answers, 0.5),
+            ("its locks: after the jump of a clock", self.queue_locks_excused, self.queue_locks, 40.0),
         ];
         let share = |(what, excused, all, percent_max)| ExcusedShare { what, excused, all, percent_max };
         shares.into_iter().map(share).filter(|share| share.all > 0)
