@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Literal, Literal
+from typing import Any, Literal
 
 from .base import MISSING, check_options, level_query, query_text
 from .recipes.client import (
