@@ -200,10 +200,14 @@ fn a_restore_to_a_time_passes_over_a_backup_that_was_still_running() -> Result<(
         site.back_up(hours, "")?;
     }
     // The second one has taken two hours.
-    let file = site.chains()?[1].join("summary.json");
+    let folder = site.chains()?.remove(1);
+    let file = folder.join("summary.json");
+    let checksum = || Program::new("sha256sum").arg("summary.json").current_dir(&folder).run();
+    let (sums, old_sum) = (fs::read_to_string(folder.join("SHA256SUMS"))?, checksum()?);
     let mut summary: Value = serde_json::from_slice(&fs::read(&file)?)?;
     summary["ended_ms"] = (summary["ended_ms"].as_u64().expect("a time") + 7_200_000).into();
     fs::write(file, summary.to_string())?;
+    fs::write(folder.join("SHA256SUMS"), sums.replace(old_sum.trim(), checksum()?.trim()))?;
     assert_eq!(site.restored("b", 2, "")?, ["k=right"]);
     assert_eq!(site.restored("b", 0, "")?, ["k=mistake"]);
     Ok(())
