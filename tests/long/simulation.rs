@@ -38,7 +38,7 @@ fn run_one(seed: u64, options: &Options) {
 #[test]
 fn three_cluster_hours_have_no_violation() {
     // The largest clusters take most of the time. The test of strong keys has them at both sizes.
-    let figures = run_all(60, &Options { nodes_max: meridian_harness::sized(5, 9), ..Options::default() });
+    let figures = run_all(70, &Options { nodes_max: meridian_harness::sized(5, 9), ..Options::default() });
     assert!(figures.simulated_us >= 3 * 3_600_000_000, "{figures}");
     let happened = [
         figures.requests,
@@ -78,6 +78,7 @@ fn three_cluster_hours_have_no_violation() {
         println!("{key_type:?}: {judged}");
         let at_stake = [judged.kept, judged.gone, judged.deleted, judged.purged];
         assert!(at_stake.iter().all(|count| *count > 10), "too few judgements of a {key_type:?}: {judged}");
+        assert!(judged.excused < judged.reads / 3, "too many exceptions for a {key_type:?}: {judged}");
     }
 }
 
