@@ -53,11 +53,7 @@ impl Simulation {
 
     /// Takes note that a node has lost its disk, or a part of its log.
     pub(in super::super) fn lose_holder(&mut self, at: usize) {
-        let (lost, shard) = (&self.machines[at], self.queue_shard());
-        // New holders can copy the votes of a damaged replica, but not its rows.
-        let has_rows = |other: &Machine| other.replica(shard).vector().includes(lost.replica(shard).low());
-        let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
-        let was_only_copy = lost.is_out_of_service(shard) && !others.any(|(_, other)| has_rows(other));
+        let was_only_copy = self.is_only_copy(at);
         let maps = self.machines.iter().map(Machine::map);
         let ended: BTreeSet<Lineage> = maps
             .filter(|map| was_only_copy || !self.can_lose(map, node_id(at)))
@@ -92,6 +88,7 @@ impl Simulation {
         let is_spared = |node: NodeId| {
             before.is_some_and(|before| self.can_lose(before, node))
                 && !is_uncopied(node)
+                && !self.is_only_copy(index_of(node))
                 && earlier.clone().all(|map| Some(self.queue_holders(map)) == holders)
         };
         let is_counted = self.options.queues && removed.clone().next().is_some();
@@ -101,6 +98,15 @@ impl Simulation {
         if ends_era {
             self.redis.homes.era_ends.ends.entry(map.lineage).or_default().1.insert(map.epoch);
         }
+    }
+
+    /// True if a node's replica is damaged, and no other one has its rows. New holders can copy its
+    /// votes, but not those.
+    fn is_only_copy(&self, at: usize) -> bool {
+        let (lost, shard) = (&self.machines[at], self.queue_shard());
+        let has_rows = |other: &Machine| other.replica(shard).vector().includes(lost.replica(shard).low());
+        let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != at);
+        lost.is_out_of_service(shard) && !others.any(|(_, other)| has_rows(other))
     }
 
     /// True if a node is no holder by a map, or if all other holders have kept their votes.

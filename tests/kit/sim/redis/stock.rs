@@ -6,7 +6,8 @@
 //! - When the faults have ended, one node can sell all that is left.
 //!
 //! The first one has the exceptions of `docs/promises.md`: a removed node or another cluster has
-//! writes that the members lack, or a write returns that was lost with a disk.
+//! writes that the members lack, a write returns that was lost with a disk, or a node that was
+//! outside for longer than the grace has stocked a counter that was deleted meanwhile.
 
 use super::super::plan::SECOND;
 use super::{Simulation, node_id};
@@ -14,7 +15,7 @@ use meridian_core::base::id::{Dot, OriginId, Seq, ShardId};
 use meridian_core::cluster::coordinator::Lineage;
 use meridian_redis::reply::Reply;
 use rand::RngExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A database that no other client uses.
 pub(super) const DATABASE: u8 = 2;
@@ -41,6 +42,9 @@ struct StockItem {
     changes: Vec<(Dot, i64)>,
     /// For each lost disk, the first deltas that no node had afterwards.
     lost: Vec<Dot>,
+    /// The nodes that have added stock, and those that have deleted the counter.
+    stockers: BTreeSet<usize>,
+    deleters: BTreeSet<usize>,
     is_excused: bool,
     is_sold_out: bool,
 }
@@ -117,6 +121,8 @@ impl Simulation {
                 shard,
                 changes: Vec::new(),
                 lost: Vec::new(),
+                stockers: BTreeSet::new(),
+                deleters: BTreeSet::new(),
                 is_excused: false,
                 is_sold_out: false,
             });
@@ -147,10 +153,12 @@ impl Simulation {
     }
 
     fn change_stock(&mut self, at: usize, item: usize, line: &str, amount: i64) -> Result<(), String> {
-        if !self.machines[at].is_nearly_full()
-            && matches!(self.run_in(at, DATABASE, line)?, Reply::Integer(_))
-            && amount != 0
-        {
+        let is_done = !self.machines[at].is_nearly_full()
+            && matches!(self.run_in(at, DATABASE, line)?, Reply::Integer(_));
+        let StockItem { stockers, deleters, .. } = &mut self.redis.shops.items[item];
+        stockers.extend((is_done && amount > 0).then_some(at));
+        deleters.extend((is_done && line.starts_with("DEL")).then_some(at));
+        if is_done && amount != 0 {
             let map = self.machines[at].map();
             let removal = self.redis.shops.removed.get(&at);
             let is_sale = amount < 0 && line.starts_with("BOUNDED");
@@ -179,6 +187,11 @@ impl Simulation {
         let vector = machine.node.replica(item.shard).expect("the shard exists").vector();
         item.is_excused |= item.lost.iter().any(|dot| vector.covers(*dot));
         let sum: i64 = item.changes.iter().filter(|(dot, _)| vector.covers(*dot)).map(|(_, by)| by).sum();
+        // An increment is lost if it comes from outside the cluster after the purge of a deletion.
+        let is_late = |node: &usize| {
+            self.outsiders.is_given_up(*node) && item.deleters.iter().any(|deleter| deleter != node)
+        };
+        item.is_excused |= value < sum && item.stockers.iter().any(is_late);
         if !item.is_excused && (value != sum || sum < 0) {
             return Err(format!(
                 "n{} shows the counter {number} as {value}, and its changes add up to {sum}",
