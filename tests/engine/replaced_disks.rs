@@ -1,4 +1,4 @@
-//! Disks that are replaced during a slow move, each when the last node is ready again.
+//! Disks that are replaced or damaged during a move.
 
 use crate::outsiders::{cluster_with, cut_off, place, start_empty};
 use crate::queue_homes::{pass, pass_losing};
@@ -6,7 +6,8 @@ use meridian_core::base::id::RequestId;
 use meridian_core::cluster::coordinator::{ClusterCommand, Copies};
 use meridian_core::message::Message;
 use meridian_core::node::{Config, Input};
-use meridian_tests::lab::{Lab, SHARD, config, node_id, put};
+use meridian_core::store::storage::Space;
+use meridian_tests::lab::{Lab, SHARD, add, config, node_id, put};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
@@ -79,4 +80,26 @@ fn heavy_a_ready_node_has_all_keys_that_it_serves_and_the_move_ends() {
     }
     pass(&mut lab, 2_000, &[]);
     (0..100).for_each(|seed| run(lab.clone(), seed));
+}
+
+#[test]
+fn a_former_holder_rebuilds_a_damaged_copy_and_hands_it_over() {
+    let lab = &mut cluster_with(2, Config { log_keep_bytes: 200, log_bytes_max: 500, ..config() });
+    for member in 0..50 {
+        lab.write(0, "k", add(&[&member.to_string()]));
+    }
+    pass(lab, 20_000, &[]);
+    assert!(!lab.replica(0).low().is_empty(), "the log alone must not be enough");
+    lab.damage_cell(0);
+    lab.step(0, Input::Check { shard: SHARD });
+    place(lab, 1, Copies { weights: [(node_id(0), 0)].into(), ..Copies::anywhere(1) });
+    lab.reconnect(0, 1);
+    pass(lab, 2_000, &[]);
+    assert!(lab.replica(0).is_out_of_service() && !lab.members[0].node.holds(SHARD));
+
+    let origin = lab.fresh_origin();
+    lab.step(0, Input::Rebuild { shard: SHARD, origin });
+    pass(lab, 5_000, &[]);
+    assert!(!lab.replica(0).is_out_of_service(), "the copy stays damaged");
+    assert_eq!([0, 1].map(|at| lab.rows(at, Space::Cell).is_empty()), [true, false]);
 }

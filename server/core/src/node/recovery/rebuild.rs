@@ -61,6 +61,10 @@ impl Node {
         let Some(state) = self.shards.get(shard) else { return };
         let is_damaged = *state.replica.status() == ReplicaStatus::Quarantined;
         if is_damaged && !self.origins.contains(origin) {
+            if state.rebuild_origin.is_none() && !self.holds(shard) {
+                // A former holder has ignored the reports on the shard.
+                self.polls.poll_soon(true);
+            }
             self.shards[shard].rebuild_origin.get_or_insert(origin);
             self.rebuild_from_any(now, shard);
         }

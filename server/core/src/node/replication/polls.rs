@@ -409,7 +409,7 @@ impl Node {
         mut report: Report,
         is_first: bool,
     ) -> Result<(), StorageError> {
-        report.replicas.retain(|replica| self.holds(replica.shard));
+        let not_held = Vec::from_iter(report.replicas.extract_if(.., |replica| !self.holds(replica.shard)));
         let Some(polled) = self.polls.peers.get_mut(&from) else { return Ok(()) };
         let epoch_before = polled.epoch;
         (polled.changes, polled.epoch) = (report.changes, report.epoch);
@@ -450,6 +450,13 @@ impl Node {
             }
             self.on_shard(shard, |node| node.review(now, from, shard, is_first))?;
             self.polls.confirm(&mut self.shards[shard], &self.membership);
+        }
+        // A former holder needs a source for a damaged copy, because it hands over only a whole one.
+        for ReplicaReport { shard, vector, root, .. } in not_held {
+            if self.shards[shard].replica.is_out_of_service() {
+                self.shards[shard].peers.insert(from, PeerState { vector, root });
+                self.rebuild_from_any(now, shard);
+            }
         }
         self.pull_from_all(now);
         self.polls.end_lags(from, &self.shards);
