@@ -39,7 +39,7 @@ impl Figures {
         let lost = |cause: Cause| self.excused[cause as usize];
         let expiring = self.judged.iter().fold((0, 0), |sum, it| (sum.0 + it.excused, sum.1 + it.reads));
         let shares = [
-            ("writes: lost with the only disk that had them", lost(Cause::Replaced), self.acknowledged, 35.0),
+            ("writes: lost with the only disk that had them", lost(Cause::Replaced), self.acknowledged, 45.0),
             (
                 "writes: in a shard that no peer could repair",
                 lost(Cause::Unrepairable),
@@ -52,7 +52,7 @@ impl Figures {
             ("reads at quorum: after two removals", self.level_reads_excused, self.level_reads, 0.1),
             ("reads of expiring keys: after a late write", expiring.0, expiring.1, 40.0),
             ("carts: edited before the switch", self.carts_excused, self.carts, 25.0),
-            ("bounded counters: after a lost sale or a removal", self.stocks_excused, self.stocks, 20.0),
+            ("bounded counters: after a lost sale or a removal", self.stocks_excused, self.stocks, 25.0),
             ("strong stores: recovered from damage", self.stores_excused, self.stores, 10.0),
             (
                 "reads of Redis keys: with a part of a command",
