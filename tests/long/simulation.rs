@@ -138,7 +138,7 @@ fn runs_that_are_spent_on_strong_keys_have_no_violation() {
 
 #[test]
 fn runs_with_clients_of_redis_have_no_violation() {
-    let figures = run_all(6, &Options { redis: true, ..Options::default() });
+    let figures = run_all(10, &Options { redis: true, ..Options::default() });
     assert!(figures.redis_merges > 1_000 && figures.redis_messages > 1_000, "too few events: {figures}");
     assert!(figures.redis_cached > 1_000, "too few cached values: {figures}");
     assert!(

@@ -5,6 +5,9 @@ use super::damage::Cause;
 use super::figures::Figures;
 use std::fmt;
 
+/// Minimum number of runs whose shares are judged. In fewer, a single lost disk decides them.
+const RUNS_MIN: u64 = 10;
+
 /// The cases of one kind.
 #[derive(Clone, Copy, Debug)]
 pub struct ExcusedShare {
@@ -22,7 +25,7 @@ impl ExcusedShare {
     /// True if the share is above its cap by more than chance explains. Cases come in bunches,
     /// because one lost disk takes many writes, so the margin shrinks with the number of runs.
     fn is_excessive(self, runs: u64) -> bool {
-        self.percent() > self.percent_max * (1.0 + 3.0 / (runs as f64).sqrt())
+        runs >= RUNS_MIN && self.percent() > self.percent_max * (1.0 + 3.0 / (runs as f64).sqrt())
     }
 }
 
