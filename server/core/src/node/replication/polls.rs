@@ -451,7 +451,7 @@ impl Node {
             self.on_shard(shard, |node| node.review(now, from, shard, is_first))?;
             self.polls.confirm(&mut self.shards[shard], &self.membership);
         }
-        // A former holder needs a source for a damaged copy, because it hands over only a whole one.
+        // A former holder hands over only a whole copy, so a damaged one needs a source.
         for ReplicaReport { shard, vector, root, .. } in not_held {
             if self.shards[shard].replica.is_out_of_service() {
                 self.shards[shard].peers.insert(from, PeerState { vector, root });
