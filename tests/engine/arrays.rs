@@ -130,6 +130,19 @@ fn an_edit_of_an_item_brings_nothing_of_a_deleted_document_back() {
 }
 
 #[test]
+fn an_object_that_has_outlasted_its_removal_stays_without_its_last_member() {
+    for line in ["remove o/b", r#"merge o {"b":null}"#, "update o/b 2 -", r#"update o {"b":2} {}"#] {
+        let lab = &mut with(2, r#"{"o":{"a":1}}"#);
+        edit(lab, 0, "remove o");
+        edit(lab, 1, "set o/b 2");
+        lab.exchange();
+        edit(lab, 0, line);
+        lab.exchange();
+        lab.reads("d", [r#"{"o":{}}"#; 2]);
+    }
+}
+
+#[test]
 fn an_index_creates_nothing() {
     let lab = &mut with(1, r#"{"a":[1],"o":{}}"#);
     for line in

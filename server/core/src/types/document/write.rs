@@ -55,14 +55,14 @@ impl DocumentEdit<'_> {
 
     /// Removes the member or the item at a path, if there is one. A missing index is refused.
     pub(super) fn remove(&mut self, path: &[JsonStep]) -> Result<(), Failure> {
-        let mut at = TreePlace::root();
+        let (mut at, mut object) = (TreePlace::root(), None);
         for (depth, step) in path.iter().enumerate() {
             let kind = self.document.kind_at(&at)?;
             if kind == Some(JsonKind::Object) && !step.is_index {
                 let text = self.document.text_members(&at)?.remove(&step.text);
                 // No row has a path that is too long.
                 let Ok(member) = at.member(&step.text, text) else { return Ok(()) };
-                at = member;
+                object = Some(core::mem::replace(&mut at, member));
                 continue;
             }
             match self.position(&at, kind, step)? {
@@ -76,7 +76,10 @@ impl DocumentEdit<'_> {
             return Ok(());
         }
         self.changed += 1;
-        if at.is_root() { self.replace(&at, Json::object([])) } else { self.remove_member(&at) }
+        let Some(object) = object else { return self.replace(&at, Json::object([])) };
+        // After a concurrent removal, the object may exist only through this member.
+        self.imply(&object, Json::object([]))?;
+        self.remove_member(&at)
     }
 
     /// Returns the position of the item that a step names, if the place has an array with it.
