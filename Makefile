@@ -59,7 +59,7 @@ test: .setup ## runs the tests that need no other program; ONLY=text runs those 
 
 .PHONY: check
 check: TEST_BROWSER = chromium
-check: TEST_PROGRAMS = curl node openssl python3
+check: TEST_PROGRAMS = curl openssl python3
 check: TEST_PACKAGES = python3-requests systemd
 check: .setup .linters .nginx tools ## runs the rest of CI: lints, the simulator, and clusters of the binary that ships; takes ONLY
 	@PATH="$(NGINX_PATH)" tests/run "$(abspath $(TARGET_DIRECTORY))"
@@ -95,7 +95,7 @@ docs: .setup ## writes the generated pages of the manual
 	WRITE_DOCS=1 cargo test --quiet --test reference
 
 # The site needs only the search of mdBook. It is not optimized, because it would take far longer to compile than it runs.
-MDBOOK_VERSION = 0.5.2
+MDBOOK_VERSION = 0.5.4
 MDBOOK = $(TOOLS)/mdbook-$(MDBOOK_VERSION)/bin/mdbook
 .PHONY: book
 book: $(MDBOOK) ## builds the manual as a site with search: target/book/index.html
@@ -152,7 +152,6 @@ dev: .setup ## starts three unoptimized nodes on this machine until Ctrl-C
 
 .PHONY: screenshot
 screenshot: TEST_BROWSER = chromium
-screenshot: TEST_PROGRAMS = node
 screenshot: build .node-tools ## takes the picture of the dashboard for the README, in a minute
 	@directory=$$(mktemp -d); \
 	exec 3< <(XDG_DATA_HOME="$$directory" exec "$(TARGET_DIRECTORY)/release/meridian" dev --faults \
@@ -364,7 +363,7 @@ NGINX_PATH = $(PATH):/usr/sbin:$(NGINX_DIRECTORY)/usr/sbin
 		compgen -G '/usr/lib/llvm-*/lib/libclang.so*' >/dev/null || compgen -G '/usr/lib*/libclang.so*' >/dev/null || \
 		missing+=(libclang-dev); \
 	[[ -z "$(TEST_BROWSER)" ]] || command -v chromium chromium-browser google-chrome >/dev/null || missing+=($(TEST_BROWSER)); \
-	for program in $(TEST_PROGRAMS); do command -v $$program >/dev/null || missing+=($${program/node/nodejs}); done; \
+	for program in $(TEST_PROGRAMS); do command -v $$program >/dev/null || missing+=($$program); done; \
 	for package in $(TEST_PACKAGES); do ! command -v dpkg >/dev/null || dpkg -s $$package &>/dev/null || missing+=($$package); done; \
 	if (($${#missing[@]})); then \
 		command -v apt-get >/dev/null || { echo "Meridian needs $${missing[*]}: install them and try again" >&2; exit 1; }; \

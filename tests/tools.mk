@@ -18,7 +18,7 @@ APT = apt() { \
 	}; apt
 APT_INSTALL = $(APT) install --yes --quiet --no-install-recommends
 
-.PHONY: tools .python-tools .node-tools .promtool
+.PHONY: tools .python-tools .node .node-tools .promtool
 tools: .python-tools .node-tools .package-tools .promtool ## installs the linters and other tools of the tests
 
 # Each directory keeps a copy of the list that it was installed from. Contents are compared, not
@@ -32,10 +32,14 @@ tools: .python-tools .node-tools .package-tools .promtool ## installs the linter
 		cp tests/requirements.txt "$(TOOLS)/python/"; \
 	}
 
-.node-tools:
+# Debian's Node.js is too old, so it is not installed like the other programs.
+.node:
+	@node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null || \
+		{ echo "The tests need Node.js 26 or later, with npm: see https://nodejs.org" >&2; exit 1; }
+
+.node-tools: .node
 	@cat tests/package.json tests/package-lock.json | cmp -s - "$(TOOLS)/node/installed" || { \
 		echo "Installing tests/package.json in $(TOOLS)/node."; \
-		command -v npm >/dev/null || { $(APT_INSTALL) npm; }; \
 		mkdir -p "$(TOOLS)/node"; rm -f "$(TOOLS)/node/installed"; \
 		cp tests/package.json tests/package-lock.json "$(TOOLS)/node/"; \
 		(cd "$(TOOLS)/node"; npm ci --ignore-scripts --no-audit --no-fund --no-update-notifier --loglevel error); \

@@ -15,7 +15,7 @@ clients-test: export MERIDIAN_FULL_SIZE = 1
 clients-test: build .packages ## sends 72,000 pushes, appends and sales from all clients while nodes fail, and updates 1,000 carts in three regions
 	$(SUITE) clients -- --nocapture --test-threads=1 load:: carts::
 
-packages-test clients-test upgrade-test: TEST_PROGRAMS = node python3
+packages-test clients-test upgrade-test: TEST_PROGRAMS = python3
 .packages: .setup .node-tools .package-tools
 	tests/packages/run install python javascript
 

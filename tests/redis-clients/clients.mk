@@ -30,7 +30,7 @@ $(TRAEFIK_DIRECTORY)/bin/traefik:
 	micromamba create --yes --quiet --override-channels --channel conda-forge --prefix "$(TRAEFIK_DIRECTORY)" traefik=$(TRAEFIK_VERSION)
 
 # pip compiles the modules, because the tests start many workers.
-.redis-libraries:
+.redis-libraries: .node
 	@[[ $$(dpkg-query --show --showformat '$${db:Status-Status}\n' $(CLIENT_PACKAGES) 2>&1 | sort -u) == installed ]] || { \
 		echo "Installing Debian's $(CLIENT_PACKAGES)."; \
 		$(APT_INSTALL) $(CLIENT_PACKAGES); \
@@ -38,8 +38,6 @@ $(TRAEFIK_DIRECTORY)/bin/traefik:
 	@cd tests/redis-clients; cat $(CLIENT_LISTS) | cmp -s - "$(CLIENTS)/installed" || { \
 		echo "Installing the libraries of tests/redis-clients in $(CLIENTS)."; \
 		python3 -c 'import ensurepip' 2>/dev/null || { $(APT_INSTALL) python3-venv; }; \
-		command -v npm >/dev/null || { $(APT_INSTALL) npm; }; \
-		node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)' || { echo "The libraries need Node 20 or later" >&2; exit 1; }; \
 		mkdir -p "$(CLIENTS)/node"; rm -f "$(CLIENTS)/installed"; \
 		venv() { python3 -m venv --clear "$$1"; "$$1/bin/pip" install --quiet --disable-pip-version-check --requirement "$$2"; }; \
 		venv "$(CLIENTS)/python" requirements.txt; \

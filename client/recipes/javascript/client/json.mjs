@@ -1,11 +1,5 @@
 // JSON that keeps the digits of numbers, and refuses what it cannot hold.
 
-import { randomUUID } from "node:crypto";
-
-/** The beginning of a string that stands for a number. It is random, so that no value has it. */
-const MARK = randomUUID();
-const MARKED = new RegExp(`"${MARK}([^"]*)"`, "g");
-
 /** The classes whose content `JSON.stringify` would drop. */
 const LOST = [Map, Set, Promise, ArrayBuffer];
 
@@ -24,7 +18,7 @@ const DIGITS = new WeakMap();
  */
 export function encode(value) {
   const text = JSON.stringify(value, function (name, part) {
-    if (typeof part === "bigint") return MARK + part;
+    if (typeof part === "bigint") return JSON.rawJSON(String(part));
     if (typeof part === "number" || part instanceof Number) {
       return encodeNumber(Number(part), DIGITS.get(this)?.get(name));
     }
@@ -33,7 +27,7 @@ export function encode(value) {
     return part;
   });
   if (text === undefined) throw new TypeError(`invalid value: JSON cannot hold ${typeof value}`);
-  return text.replace(MARKED, "$1");
+  return text;
 }
 
 /**
@@ -42,19 +36,13 @@ export function encode(value) {
  * @returns {any}
  */
 export function decode(text) {
-  // This also refuses what is not JSON.
-  const plain = JSON.parse(text);
-  if (!/\d{16}|\d[.eE]|-0/.test(text)) return plain;
-  const marked = replaceNumbers(text, (token) =>
-    isLarge(token) || String(Number(token)) !== token ? `"${MARK}${token}"` : token,
-  );
-  if (marked.length === text.length) return plain;
-  return JSON.parse(marked, function (name, part) {
-    if (typeof part !== "string" || !part.startsWith(MARK)) return part;
-    const digits = part.slice(MARK.length);
-    if (isLarge(digits)) return BigInt(digits);
-    DIGITS.set(this, (DIGITS.get(this) ?? new Map()).set(name, digits));
-    return Number(digits);
+  // A reviver is slow, and only these numbers need one.
+  if (!/\d{16}|\d[.eE]|-0/.test(text)) return JSON.parse(text);
+  return JSON.parse(text, function (name, part, { source = "" }) {
+    if (typeof part !== "number") return part;
+    if (isLarge(source)) return BigInt(source);
+    if (String(part) !== source) DIGITS.getOrInsertComputed(this, () => new Map()).set(name, source);
+    return part;
   });
 }
 
@@ -102,14 +90,14 @@ function replaceNumbers(text, replace) {
 /**
  * @param {number} number
  * @param {string | undefined} digits The text that `decode` has read at this place.
- * @returns {number | string} The number, or its text with the mark.
+ * @returns {number | RawJSON} The number, or the text to write for it.
  */
 function encodeNumber(number, digits) {
-  if (digits !== undefined && Object.is(Number(digits), number)) return MARK + digits;
+  if (digits !== undefined && Object.is(Number(digits), number)) return JSON.rawJSON(digits);
   if (Math.abs(number) <= Number.MAX_SAFE_INTEGER) return number;
   if (!Number.isFinite(number)) throw new TypeError(`invalid value: JSON cannot hold ${number}`);
   // Such a number may have been rounded. With an exponent, nobody takes it for an exact integer.
-  return MARK + number.toExponential();
+  return JSON.rawJSON(number.toExponential());
 }
 
 /**
