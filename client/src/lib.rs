@@ -49,6 +49,8 @@
 //! The client runs on tokio and speaks HTTP/1.1, with TLS to `https://` endpoints. Connections
 //! belong to the runtime that opened them, so use a client in one runtime only.
 
+#![expect(clippy::result_large_err, reason = "there is one failed attempt for a round trip at most")]
+
 // Each module uses only those above it.
 mod endpoint;
 mod error;

@@ -268,6 +268,7 @@ fn parameters(path: &str) -> impl Iterator<Item = (&str, &str)> {
 /// Returns a new UUIDv7: the time in milliseconds, and random bits.
 fn idempotency_key() -> String {
     // A generator with a state in this process would give the same bits again after a fork.
+    #[expect(deprecated, reason = "random bytes need no post-quantum algorithms")]
     static SYSTEM: LazyLock<&dyn SecureRandom> =
         LazyLock::new(|| rustls::crypto::ring::default_provider().secure_random);
     let ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;

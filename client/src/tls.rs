@@ -53,6 +53,7 @@ pub(crate) fn config_with(endpoints: &[Endpoint], roots: &Roots) -> Result<Clien
         Roots::System => system_roots()?,
     };
     // The default provider of the process is the application's to choose.
+    #[expect(deprecated, reason = "ring stays: see docs/decisions/quick-build.md")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3");
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();

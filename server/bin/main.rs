@@ -10,6 +10,8 @@ use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+// Its build script compiles the RocksDB that the server links.
+use meridian_rocksdb as _;
 // Replaces `malloc`, which Rust and RocksDB use. (As Rust's global allocator it would be slower,
 // because the crate then asks for aligned blocks only.)
 use mimalloc as _;

@@ -1,6 +1,6 @@
 # Build it at the top of the repository: docker build --file server/dist/Dockerfile --tag meridian .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends libclang-dev
 WORKDIR /source
 COPY . .

@@ -186,11 +186,11 @@ fn a_policy_is_replicated_and_concurrent_declarations_are_merged() {
 
     cluster.heal(0).expect("it is healed");
     cluster.wait_converged().expect("they agree");
-    for index in 0..3 {
+    for (index, node) in cluster.nodes.iter().enumerate() {
         let merged = json!({"enable": "flag", "observe": "min", "put": "multi"});
         assert_eq!(policy(index)["defaults"], merged, "each has replaced what it had seen, and nothing else");
         assert_eq!(put(index, &format!("last{index}")), "multi");
-        let listed = cluster.nodes[index].get("/v1/buckets").expect("it answers").json();
+        let listed = node.get("/v1/buckets").expect("it answers").json();
         assert_eq!(listed, json!({"buckets": [{"bucket": "b", "defaults": merged}]}));
     }
     cluster.request(2, "DELETE", "/v1/buckets/b", "").expect("it is deleted");

@@ -217,10 +217,10 @@ pub fn optimized(binary: &Path) -> Result<PathBuf> {
     Ok(binary)
 }
 
-/// Tests and examples lie one directory below the binaries.
+/// Examples lie one directory below the binaries, and tests in `build/PACKAGE/HASH/out`.
 fn sibling() -> Option<PathBuf> {
     let own = env::current_exe().ok()?;
-    own.ancestors().skip(1).take(2).map(|directory| directory.join("meridian")).find(|path| path.is_file())
+    own.ancestors().skip(1).take(5).map(|directory| directory.join("meridian")).find(|path| path.is_file())
 }
 
 #[cfg(test)]

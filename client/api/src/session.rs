@@ -53,7 +53,7 @@ pub struct DeltaName {
 }
 
 /// The newest deltas of a shard. There is usually one, which takes no allocation.
-type DeltaNames = SmallVec<[DeltaName; 1]>;
+type DeltaNames = SmallVec<DeltaName, 1>;
 
 /// Everything that a client has seen in one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

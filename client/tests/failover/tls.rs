@@ -87,7 +87,10 @@ async fn with_tls(node: &Node, authority: &Authority, host: &str, expiry_year: i
     parameters.not_after = rcgen::date_time_ymd(expiry_year, 1, 1);
     let chain = vec![parameters.signed_by(&key, authority).expect("a certificate").into()];
     let key = key.serialize_der().try_into().expect("PKCS #8");
-    let config = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    #[expect(deprecated, reason = "the client uses ring")]
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3");
+    let config = builder.with_no_client_auth().with_single_cert(chain, key);
     let acceptor = TlsAcceptor::from(Arc::new(config.expect("the key fits")));
     let address = node.endpoint().replace("http://", "");
     listen(move |stream| {

@@ -20,7 +20,7 @@ use std::borrow::Cow;
 pub use crate::commands::arguments::database;
 
 /// The keys of a command. Most have one.
-type Names = SmallVec<[Name; 1]>;
+type Names = SmallVec<Name, 1>;
 
 /// A known command with a valid number of words.
 #[derive(Clone, Debug)]

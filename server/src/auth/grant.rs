@@ -98,7 +98,7 @@ impl Grant {
     ) -> Result<u64, Denial> {
         let Some(rate) = self.rights.rate else { return Ok(0) };
         let (now_ns, mut wait_ms) = (mono_ms() * 1_000_000, 0);
-        let counted = self.used_until_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |used_ns| {
+        let counted = self.used_until_ns.try_update(Ordering::Relaxed, Ordering::Relaxed, |used_ns| {
             let used_ns = used_ns.max(now_ns) + SECOND_NS.checked_div(rate.into())?;
             wait_ms = used_ns.saturating_sub(now_ns + SECOND_NS).div_ceil(1_000_000);
             (wait_ms <= patience_ms).then_some(used_ns)

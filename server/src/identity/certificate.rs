@@ -16,6 +16,7 @@ pub(super) const UNSUPPORTED_KEY: &str =
     "unsupported type or size of key: use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
 
 /// Returns the cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring stays: see docs/decisions/quick-build.md")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

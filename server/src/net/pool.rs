@@ -119,9 +119,7 @@ impl MemoryPool {
     }
 
     fn take(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        self.taken
-            .fetch_update(SeqCst, SeqCst, |taken| self.fits(taken, bytes).then(|| taken + bytes))
-            .ok()?;
+        self.taken.try_update(SeqCst, SeqCst, |taken| self.fits(taken, bytes).then(|| taken + bytes)).ok()?;
         Some(Reservation { pool: Some(self.clone()), bytes })
     }
 

@@ -71,7 +71,7 @@ impl LongSteps {
         metrics.redis_limits_reached.increment(1);
         self.limited_ms.store(now_ms, Ordering::Relaxed);
         let next = |last_ms| (last_ms == 0 || now_ms >= last_ms + LOG_INTERVAL_MS).then_some(now_ms);
-        if self.logged_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
+        if self.logged_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok() {
             tracing::warn!(command, database, key, took_ms, limit, "a Redis command was undone at a limit");
         }
     }

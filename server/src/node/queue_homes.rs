@@ -77,6 +77,6 @@ impl KnownHome {
     pub(crate) fn is_want_due(&self) -> bool {
         let now_ms = clock::mono_ms();
         let next = |due_ms| (now_ms >= due_ms).then_some(now_ms + WANT_INTERVAL_MS);
-        self.next_want_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+        self.next_want_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 }

@@ -30,7 +30,7 @@ impl<D: Disk> Schedule<D> {
         let ttl_ms = *[1, 100, 1_000, 100_000].choose(&mut self.rng).expect("some");
         let ttl = Ttl::from_ms(ttl_ms).expect("a valid time to live");
         if self.one_in(4) {
-            return (write, Lifetime::Keep(Some(ttl).filter(|_| !self.one_in(4))));
+            return (write, Lifetime::Keep((!self.one_in(4)).then_some(ttl)));
         }
         let lifetime = if self.one_in(4) { Lifetime::Unlimited } else { Lifetime::Ttl(ttl) };
         (if self.one_in(3) { Write::Touch } else { write }, lifetime)

@@ -28,7 +28,7 @@ pub const DATABASES: u8 = 16;
 pub const DATABASES_ALL: u8 = 32;
 
 /// The bytes of a key, member or field. A short name takes no allocation.
-pub(crate) type NameBytes = SmallVec<[u8; 24]>;
+pub(crate) type NameBytes = SmallVec<u8, 24>;
 
 /// The reason why a name was refused. The message states the accepted form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -178,7 +178,7 @@ impl Key {
     pub fn new(bytes: &[u8]) -> Result<Self, NameError> {
         match bytes.len() {
             0 => Err(NameError::KeyEmpty),
-            1..=KEY_BYTES_MAX => Ok(Key(NameBytes::from_slice(bytes))),
+            1..=KEY_BYTES_MAX => Ok(Key(NameBytes::from(bytes))),
             _ => Err(NameError::KeyTooLong),
         }
     }
@@ -219,7 +219,7 @@ impl Member {
     /// Returns [`NameError::Member`] if the member is too long.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, NameError> {
         if bytes.len() <= MEMBER_BYTES_MAX {
-            Ok(Member(NameBytes::from_slice(bytes)))
+            Ok(Member(NameBytes::from(bytes)))
         } else {
             Err(NameError::Member)
         }

@@ -42,11 +42,7 @@ impl Field {
     /// # Errors
     /// Returns [`NameError::Field`] if the name is too long.
     pub fn from_bytes(name: &[u8]) -> Result<Self, NameError> {
-        if name.len() <= MEMBER_BYTES_MAX {
-            Ok(Field(NameBytes::from_slice(name)))
-        } else {
-            Err(NameError::Field)
-        }
+        if name.len() <= MEMBER_BYTES_MAX { Ok(Field(NameBytes::from(name))) } else { Err(NameError::Field) }
     }
 
     /// Returns the name.
@@ -157,7 +153,7 @@ impl Path {
 
     /// Like [`Path::child`], without limits. Only a [valid](Path::is_valid) path may be stored.
     pub(crate) fn below(&self, name: &[u8]) -> Path {
-        let fields = self.fields().iter().cloned().chain([Field(NameBytes::from_slice(name))]);
+        let fields = self.fields().iter().cloned().chain([Field(NameBytes::from(name))]);
         Path { kind: self.kind, fields: Some(fields.collect()) }
     }
 

@@ -372,7 +372,7 @@ pub struct Register {
 /// The live entries of one row: a sorted list of `(dot, payload)`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Cell<P> {
-    siblings: SmallVec<[(Dot, P); 1]>,
+    siblings: SmallVec<(Dot, P), 1>,
 }
 
 impl<P> Cell<P> {

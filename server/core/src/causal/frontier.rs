@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Frontier {
     /// The dots, ascending. Each is the last one of its origin.
-    dots: SmallVec<[Dot; 2]>,
+    dots: SmallVec<Dot, 2>,
 }
 
 impl Frontier {
@@ -27,7 +27,7 @@ impl Frontier {
     /// that other deltas have seen; if it does not cover all of them, the frontier has more dots
     /// than necessary.
     pub fn new(vector: &VersionVector, seen: &VersionVector) -> Frontier {
-        let mut dots: SmallVec<_> = vector.later_than(seen).collect();
+        let mut dots: SmallVec<_, _> = vector.later_than(seen).collect();
         dots.sort_unstable();
         Frontier { dots }
     }

@@ -18,7 +18,7 @@ pub(crate) struct BeforeWrites {
     /// Number of news of keys.
     news: usize,
     /// The written shards, ascending.
-    shards: SmallVec<[ShardId; 8]>,
+    shards: SmallVec<ShardId, 8>,
 }
 
 impl BeforeWrites {

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use smallvec::SmallVec;
 
 /// Deltas that are applied together. Most are alone.
-pub type DeltaUnit = SmallVec<[Arc<Delta>; 1]>;
+pub type DeltaUnit = SmallVec<Arc<Delta>, 1>;
 
 /// Maximum size of the deltas parked for one shard, in bytes of memory. A further delta is not
 /// parked, and is pulled later.
@@ -73,7 +73,7 @@ mod tests {
             generation: Default::default(),
         };
         let dot = Dot::new(OriginId(origin), seq);
-        smallvec::smallvec![Arc::new(Delta::new(dot, VersionVector::default(), Hlc(0), alloc::vec![change]))]
+        [Arc::new(Delta::new(dot, VersionVector::default(), Hlc(0), alloc::vec![change]))].into()
     }
 
     #[test]

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenSegments {
     epoch: LogEpoch,
-    origins: SmallVec<[OriginId; 4]>,
+    origins: SmallVec<OriginId, 4>,
 }
 
 impl OpenSegments {

@@ -24,7 +24,7 @@ pub(super) struct Savepoint {
     log_bytes: i64,
     open_segments: OpenSegments,
     /// The changes of the tree's leaves since then, and those of the second count.
-    leaves: SmallVec<[(NodeIndex, u128); 2]>,
+    leaves: SmallVec<(NodeIndex, u128), 2>,
     checked: Vec<(NodeIndex, u128)>,
     /// The state that few deltas change. It is saved before the first of those.
     lists: Option<(Anchors, RangeTombstones, Option<PurgeProgress>)>,
@@ -82,7 +82,7 @@ impl Replica {
     /// range tombstone or a wipe.
     pub(super) fn save_before(&mut self, tally: &Tally, changes_lists: bool) {
         let Some(savepoint) = self.savepoints.last_mut() else { return };
-        savepoint.leaves.extend_from_slice(&tally.leaves);
+        savepoint.leaves.extend(&tally.leaves);
         savepoint.checked.extend(&tally.checked);
         if changes_lists && savepoint.lists.is_none() {
             savepoint.lists =

@@ -76,7 +76,7 @@ impl Wipe {
         let WipeRow { seen, below, end, .. } = &self.row;
         match end {
             _ if slot.generation >= *below => Some(slot),
-            SlotEnd::Drop => Some(slot).filter(|_| !seen.covers(id.first_dot())),
+            SlotEnd::Drop => (!seen.covers(id.first_dot())).then_some(slot),
             SlotEnd::Reset if seen.covers(Dot::new(id.origin, slot.last.seq)) => {
                 Some(Slot { base: slot.last, ..slot })
             }

@@ -118,7 +118,7 @@ pub fn name_of(member: &[u8]) -> Field {
 
 /// A place in an order: a score and a name, an id, or a bound between two elements.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place(SmallVec<[u8; 32]>);
+pub struct Place(SmallVec<u8, 32>);
 
 impl Place {
     /// Returns the place of a member.
@@ -128,7 +128,7 @@ impl Place {
 
     pub(crate) fn named(score: Score, name: &[u8]) -> Place {
         let mut place = Place::from_bytes(&score.to_bytes());
-        place.0.extend_from_slice(name);
+        place.0.extend(name);
         place
     }
 
@@ -155,7 +155,7 @@ impl Place {
 
     /// Takes any bytes as a bound.
     pub fn from_bytes(bytes: &[u8]) -> Place {
-        Place(SmallVec::from_slice(bytes))
+        Place(SmallVec::from(bytes))
     }
 
     /// Returns bytes that sort like the places.

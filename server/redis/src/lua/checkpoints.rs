@@ -8,7 +8,7 @@
 //! The format is that of Luau's `Bytecode.h`.
 
 /// The versions of the format, and of its type information.
-const VERSIONS: [u8; 2] = [9, 3];
+const VERSIONS: [u8; 2] = [14, 3];
 /// The instruction `JUMPBACK 0`.
 const CHECK: u32 = 24;
 /// The opcode `JUMPX`, whose distance has 24 bits. Other jumps have 16.
@@ -43,7 +43,7 @@ pub(super) fn add(bytecode: &[u8]) -> Option<Vec<u8>> {
     copier.each(Copier::string)?;
     // There are no types of userdata.
     (copier.copy(1)? == [0]).then_some(())?;
-    copier.each(Copier::function)?;
+    copier.each(Copier::sized_function)?;
     copier.number()?;
     copier.rest.is_empty().then_some(copier.out)
 }
@@ -81,6 +81,16 @@ struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
+    /// Copies a function with its length in bytes, which the checks change.
+    fn sized_function(&mut self) -> Option<()> {
+        let bytes = self.take_number()?;
+        let mut inner = Copier { rest: self.take(bytes)?, out: Vec::new() };
+        inner.function()?;
+        self.put_number(inner.out.len());
+        self.out.append(&mut inner.out);
+        inner.rest.is_empty().then_some(())
+    }
+
     fn function(&mut self) -> Option<()> {
         // The sizes, the flags and the types.
         self.copy(5)?;
@@ -97,8 +107,8 @@ impl<'a> Copier<'a> {
         (self.copy(1)? == [1]).then_some(())?;
         let lines = self.take_lines(count)?;
         self.put_lines(&sources.into_iter().map(|source| lines[source]).collect::<Vec<_>>());
-        // There are no names of variables, which would refer to the code too.
-        (self.copy(1)? == [0]).then_some(())
+        // There are no names of variables and no feedback slots, which would refer to the code too.
+        (self.copy(2)? == [0, 0]).then_some(())
     }
 
     fn constant(&mut self) -> Option<()> {

@@ -171,7 +171,7 @@ impl Simulation {
         let at = moment.node;
         let keyed =
             IdempotencyKey { time_ms: clocks::true_ms(self.now_us), name: self.rng.expiring.random() };
-        let keyed = Some(keyed).filter(|_| !self.is_apart(at));
+        let keyed = (!self.is_apart(at)).then_some(keyed);
         let rng = &mut self.rng.expiring;
         let key = &mut self.expiring.keys[key];
         key.writes_left -= 1;

@@ -120,6 +120,7 @@ impl S3Transport {
         let mut roots = RootCertStore::empty();
         // Without roots `http://` still works, and `https://` fails with an unknown issuer.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        #[expect(deprecated, reason = "ring stays: see docs/decisions/quick-build.md")]
         let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let tls = tls.with_safe_default_protocol_versions().expect("ring supports TLS 1.2 and 1.3");
         let mut tcp = TcpConnector::new();

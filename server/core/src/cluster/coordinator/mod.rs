@@ -212,7 +212,7 @@ impl Coordinator {
             role,
             is_witness: false,
         };
-        let store = Some(lineage).filter(|_| planted.has(Bug::EnabledAtFounding));
+        let store = planted.has(Bug::EnabledAtFounding).then_some(lineage);
         let founded = ClusterMap { store, ..ClusterMap::founded(lineage, node, member) };
         let complete_at = founded.epoch;
         let founded = VoterState { complete_at, ..VoterState::new(config.disk, voter_id, founded) };

@@ -212,7 +212,7 @@ impl Node {
         };
         self.apply(step, &delta, shard)?;
         self.fresh.push(shard, delta);
-        self.shards[shard].forgets_to = Some(time_ms).filter(|_| keys.len() == RECEIPTS_MAX);
+        self.shards[shard].forgets_to = (keys.len() == RECEIPTS_MAX).then_some(time_ms);
         Ok(())
     }
 }

@@ -364,7 +364,7 @@ impl Membership {
             return holders.electorates().cloned().collect();
         }
         let own = self.members.as_ref().map(|members| members.own).unwrap_or_default();
-        let own = Some(own).filter(|_| self.holds(shard) && self.is_member());
+        let own = (self.holds(shard) && self.is_member()).then_some(own);
         [self.other_holders(shard).chain(own).collect()].into()
     }
 

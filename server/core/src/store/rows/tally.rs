@@ -30,7 +30,7 @@ pub(crate) struct Tally {
     /// True if written rows are recorded, which range tombstones need.
     records_rows: bool,
     /// Changes of the tree's leaves.
-    pub(crate) leaves: SmallVec<[(NodeIndex, u128); 2]>,
+    pub(crate) leaves: SmallVec<(NodeIndex, u128), 2>,
     /// Changes of the leaves of the second count.
     pub(crate) checked: Vec<(NodeIndex, u128)>,
     /// Growth of the log in bytes.

@@ -20,7 +20,7 @@ pub struct Batch {
     /// The length of `undo` at the last [`Batch::keep`].
     kept: usize,
     /// The length of `undo` at each savepoint.
-    savepoints: SmallVec<[usize; 2]>,
+    savepoints: SmallVec<usize, 2>,
 }
 
 /// The state of a row in a batch before a change.

@@ -370,8 +370,8 @@ pub(in crate::http) fn tag(key_type: Type, shown: &[Dot]) -> Option<String> {
     shown.iter().for_each(|dot| dot.encode(&mut bytes));
     // `format!` takes four times as long, and most reads need a tag.
     let mut tag = [b'"'; 34];
-    for (digits, byte) in tag[1..33].chunks_exact_mut(2).zip(xxh3_128(&bytes).to_be_bytes()) {
-        digits.copy_from_slice(&[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+    for (digits, byte) in tag[1..33].as_chunks_mut().0.iter_mut().zip(xxh3_128(&bytes).to_be_bytes()) {
+        *digits = [byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]);
     }
     Some(str::from_utf8(&tag).expect("digits are ASCII").into())
 }
