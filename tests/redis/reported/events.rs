@@ -67,7 +67,7 @@ fn publish_to_shard_channels(cluster: &Cluster) {
 }
 
 #[test]
-fn a_document_that_vanishes_with_its_last_field_has_a_del() -> Result<()> {
+fn a_document_that_has_outlasted_a_del_stays_without_its_last_field_and_has_no_del() -> Result<()> {
     let scratch = Scratch::new("reported-json");
     let cluster = start(&scratch, &[REGIONS[0], &format!("{} --notify-keyspace-events=Kg", REGIONS[1])]);
     cluster.wait_healthy()?;
@@ -81,8 +81,8 @@ fn a_document_that_vanishes_with_its_last_field_has_a_del() -> Result<()> {
     cluster.wait_converged()?;
     let subscriber = &mut cluster.nodes[1].redis_client();
     expect(subscriber, "PSUBSCRIBE __keyspace@0__:*");
-    expect(&mut sides[1], "JSON.DEL j $.b -> 1; EXISTS j -> 0; DEL last");
+    expect(&mut sides[1], "JSON.DEL j $.b -> 1; EXISTS j -> 1; DEL last");
     let event = reply(subscriber);
-    assert!(event.ends_with(r#":j", "del"]"#), "{event}");
+    assert!(event.ends_with(r#":last", "del"]"#), "{event}");
     Ok(())
 }

@@ -152,9 +152,5 @@ fn write(
     let path = path.steps.iter().zip(&path.indexes).map(step).collect();
     access::write(call, name, JsonOp { path, action }, Lifetime::Usual)?;
     call.notify(name, event);
-    // What a concurrent DEL has left of a document goes with its last member.
-    if call.exists_for_events(name)? == Some(false) {
-        call.notify(name, "del");
-    }
     Ok(())
 }
