@@ -4,14 +4,14 @@
 use crate::history::{Action, Call, NODES, Recorder, check, log, record};
 use crate::queue_databases::{connect, home};
 use crate::setup::{self, expect, start};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use meridian_harness::strong::LeaderFault;
 use meridian_harness::{Cluster, Scratch, conditions, sized};
 use porcupine_rs::CheckResult;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use std::env;
+use std::{env, fs};
 
 fn undergo_faults(cluster: &mut Cluster, recorder: &Recorder) -> Result<()> {
     recorder.wait_for_answers(None, "at first");
@@ -115,8 +115,12 @@ fn a_region_is_one_redis_through_restarts_and_a_cut_link_and_loses_no_write_in_a
             }
         }
         // In a failure, two homes may serve.
-        if !matches!(event, RegionEvent::Failure(_)) {
-            ensure!(check(&calls, &log) == CheckResult::Ok, "the region is not one Redis; {replay}");
+        if !matches!(event, RegionEvent::Failure(_)) && check(&calls, &log) != CheckResult::Ok {
+            let kept = concat!(env!("CARGO_TARGET_TMPDIR"), "/region-history.txt");
+            let lines = calls.iter().map(|call| format!("{call:?}"));
+            let lines = lines.chain([format!("{log:?}")]).chain(cluster.nodes.iter().map(|node| node.log()));
+            fs::write(kept, Vec::from_iter(lines).join("\n"))?;
+            bail!("the region is not one Redis; {replay}; the calls and the logs are in {kept}");
         }
         expect(connection, "DEL log count jobs");
     }
