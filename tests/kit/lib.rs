@@ -39,10 +39,6 @@ pub mod bench;
 pub mod transcript;
 pub mod manual;
 
-// Only the programs use these. `cargo test` builds none of them, and would call the crates unused.
-#[cfg(test)]
-use {clap as _, indicatif as _, mimalloc as _};
-
 pub use meridian_harness::{checker, history, workload};
 
 use meridian_core::causal::cell::Type;
