@@ -105,6 +105,25 @@ fn clients_of_other_nodes_do_not_notice_that_the_home_stops_and_returns_far_behi
 }
 
 #[test]
+fn timed_a_home_that_returns_and_is_slow_to_connect_serves_no_old_value() {
+    let scratch = Scratch::new("redis-late-contact");
+    let (mut cluster, first, [other, _]) = start(&scratch);
+    assert!(cluster.nodes[first].terminate().unwrap().success());
+    expect(&mut cluster.nodes[other].redis_client(), "INCR count -> 1");
+    cluster.links().change(|from, to, link| link.is_cut = from == first || to == first);
+    cluster.nodes[first].restart().unwrap();
+    let connection = &mut cluster.nodes[first].redis_client();
+    // Each refusal takes 2 s, so together they last longer than a peer may be silent.
+    for _ in 0..2 {
+        let reply = connection.say("GET count");
+        assert!(reply.contains("LOADING"), "{reply}");
+    }
+    cluster.links().change(|_, _, link| link.is_cut = false);
+    wait_until(|| !connection.say("GET count").contains("LOADING"), || cluster.nodes[first].log());
+    expect(connection, "INCR count -> 2");
+}
+
+#[test]
 fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns() {
     let scratch = Scratch::new("redis-detour");
     let (cluster, first, others) = start(&scratch);

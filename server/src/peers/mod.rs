@@ -9,7 +9,7 @@
 //! - Two nodes share one connection. Normally the node with the smaller id dials. The other one
 //!   dials too after a while, because the first may not know its address. If both connect at the
 //!   same time, the connection that the smaller id dialled is kept.
-//! - A connection without packets for [`PEER_SILENCE_MAX`] is closed. Members that are not
+//! - A connection without packets for 3 s is closed. Members that are not
 //!   connected are dialled again several times a second, so QUIC's growing retry intervals do not
 //!   delay a reconnection.
 //! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
@@ -36,7 +36,6 @@ pub use connect::dial::NO_ANSWER;
 pub(crate) use decoders::DECODERS;
 pub use members::{Member, core_role};
 pub use quic::congestion::CongestionControl;
-pub use quic::endpoint::PEER_SILENCE_MAX;
 pub use streams::status::{NodeResources, StatusDetails, StatusReport, StrongDetails, milliseconds};
 pub use streams::vectors::Vectors;
 pub use table::call::CallStream;

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Maximum time without a packet from a peer. Then the connection is closed.
-pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(in crate::peers) const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Name of the protocol for TLS. An incompatible protocol needs another number.
 const ALPN: &[u8] = b"meridian/1";
 /// Time between packets on an idle connection.

@@ -10,7 +10,7 @@
 
 use super::view::Duties;
 use crate::node::clock;
-use crate::peers::{PEER_SILENCE_MAX, Settlement};
+use crate::peers::Settlement;
 use crate::planted::planted;
 use crate::service::local;
 use crate::service::state::Service;
@@ -29,6 +29,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two checks whether older jobs have ended.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
+/// Time after its start for which a node does not serve without the home, whose writes it lacks.
+/// A busy machine needs seconds to listen, and a first handshake may time out.
+const FIRST_CONTACT_TIME: Duration = Duration::from_secs(10);
 
 /// Time after which a home with a full disk makes way, in milliseconds. Disks often fill up
 /// together, and the next home must have room for its last writes.
@@ -203,8 +206,7 @@ impl Service {
         pending().await
     }
 
-    /// Takes over or catches up, and records the result. Never returns if neither is needed. A node
-    /// that has just started gives the home as long to connect as a silent peer has to answer.
+    /// Takes over or catches up, and records the result. Never returns if neither is needed.
     async fn advance(
         &self,
         started: Instant,
@@ -213,7 +215,7 @@ impl Service {
         takeover: &mut Option<Takeover>,
     ) {
         if matches!(fitness, Fitness::Stuck | Fitness::Behind) && ranking.may_miss_home() {
-            sleep_until(started + PEER_SILENCE_MAX).await;
+            sleep_until(started + FIRST_CONTACT_TIME).await;
         }
         if let Some(kind) = *takeover {
             self.take_over(ranking, *fitness, kind).await;
