@@ -4,10 +4,10 @@ use crate::setup::{self, connect_all, expect, home};
 use meridian_harness::conditions::{SLOW_SYNC, fill_disk, slow_disk, start_with_disks};
 use meridian_harness::links::Bottleneck;
 use meridian_harness::resp::{Connection, encode_line};
-use meridian_harness::{Cluster, Scratch, wait_until};
+use meridian_harness::{Cluster, Scratch, pause_until, wait_until};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Number of values of 100 KB that the home misses.
 const MISSED: usize = 40;
@@ -113,13 +113,11 @@ fn timed_a_home_that_returns_and_is_slow_to_connect_serves_no_old_value() {
     cluster.links().change(|from, to, link| link.is_cut = from == first || to == first);
     cluster.nodes[first].restart().unwrap();
     let connection = &mut cluster.nodes[first].redis_client();
-    // Each refusal takes 2 s, so together they last longer than a peer may be silent.
-    for _ in 0..2 {
-        let reply = connection.say("GET count");
-        assert!(reply.contains("LOADING"), "{reply}");
-    }
+    connection.send(&encode_line("GET count")).unwrap();
+    // The node was ready after 3 s without peers, and its links fail for a little longer.
+    pause_until(Instant::now() + Duration::from_secs(2));
     cluster.links().change(|_, _, link| link.is_cut = false);
-    wait_until(|| !connection.say("GET count").contains("LOADING"), || cluster.nodes[first].log());
+    assert_eq!(connection.receive().unwrap().to_string(), r#""1""#);
     expect(connection, "INCR count -> 2");
 }
 
