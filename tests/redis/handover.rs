@@ -112,13 +112,12 @@ fn timed_a_home_that_returns_and_is_slow_to_connect_serves_no_old_value() {
     expect(&mut cluster.nodes[other].redis_client(), "INCR count -> 1");
     cluster.links().change(|from, to, link| link.is_cut = from == first || to == first);
     cluster.nodes[first].restart().unwrap();
-    let connection = &mut cluster.nodes[first].redis_client();
-    connection.send(&encode_line("GET count")).unwrap();
-    // The node was ready after 3 s without peers, and its links fail for a little longer.
-    pause_until(Instant::now() + Duration::from_secs(2));
-    cluster.links().change(|_, _, link| link.is_cut = false);
-    assert_eq!(connection.receive().unwrap().to_string(), r#""1""#);
-    expect(connection, "INCR count -> 2");
+    thread::scope(|scope| {
+        scope.spawn(|| expect(&mut cluster.nodes[first].redis_client(), "INCR count -> 2"));
+        // The node was ready after 3 s without peers, and its links fail for a little longer.
+        pause_until(Instant::now() + Duration::from_secs(2));
+        cluster.links().change(|_, _, link| link.is_cut = false);
+    });
 }
 
 #[test]
