@@ -52,7 +52,9 @@ fn an_effect_never_shows_before_its_cause_and_a_batch_never_in_part() -> Result<
     }
     // A batch takes a second on each of the narrow links.
     cluster.links().change(|_, _, link| link.bottleneck = Some(NARROW));
-    for round in 1..=ROUNDS {
+    for round in 1..=1 + ROUNDS {
+        // The author sends all at once. Without it, the reader pulls from a peer in small answers.
+        cluster.links().change(|from, to, link| link.is_cut = round > 1 && [from, to] == [0, 2]);
         let put =
             |key| json!({"bucket": "b", "key": format!("{{t}}{key}"), "put": [round, "x".repeat(200_000)]});
         let batch = json!({"atomic": true, "ops": (0..4).map(put).collect::<Vec<_>>()});
