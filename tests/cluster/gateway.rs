@@ -1,7 +1,7 @@
 //! A gateway in front of data nodes that are killed.
 
 use meridian_harness::http::{Answer, Client};
-use meridian_harness::{Cluster, Scratch};
+use meridian_harness::{Cluster, Scratch, wait_until};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -120,13 +120,17 @@ fn a_gateway_answers_while_the_data_nodes_are_killed_in_turn() {
         "a member is missing: {members:?}, {set:?}"
     );
 
-    let put = cluster.request(3, "PUT", "/v1/kv/t/mark", MARK).unwrap();
+    // The write-ahead log may cut one mark in two, and compression may replace the ends of a value.
+    let put = cluster.request(3, "PUT", "/v1/kv/t/mark", &format!("<<<{MARK} {MARK}>>>")).unwrap();
     let served_by = put.header("meridian-served-by").unwrap();
     assert!(served_by.starts_with('n'), "a data node answers, not {served_by}");
     cluster.wait_converged().unwrap();
     let listed = cluster.request(3, "GET", "/v1/kv/t?values=true", "").unwrap().text();
     assert!(listed.contains(MARK), "{listed}");
-    assert!(has_mark(&cluster.nodes[0].data()) && !has_mark(&cluster.nodes[3].data()));
+    assert!(cluster.nodes[0].get("/v1/kv/t/mark").unwrap().text().contains(MARK));
+    // A flush may move the value to a file that was not listed.
+    wait_until(|| has_mark(&cluster.nodes[0].data()), || "no file of a data node has the value".into());
+    assert!(!has_mark(&cluster.nodes[3].data()), "the gateway has stored the value");
 
     // A gateway that is gone for good is removed like any other member.
     cluster.nodes[3].kill().unwrap();
