@@ -1,6 +1,7 @@
 //! A home that stops, returns, or loses a link, while the clients of the other nodes go on.
 
-use crate::setup::{self, connect_all, expect, home};
+use crate::queue_databases::{self, connect};
+use crate::setup::{self, connect_all, expect, home, repeat_until};
 use meridian_harness::conditions::{SLOW_SYNC, fill_disk, slow_disk, start_with_disks};
 use meridian_harness::links::Bottleneck;
 use meridian_harness::resp::{Connection, encode_line};
@@ -13,6 +14,15 @@ use std::time::{Duration, Instant};
 const MISSED: usize = 40;
 /// The limit of the links to the home. With two of them it needs five seconds for those values.
 const NARROW: Bottleneck = Bottleneck { bits_per_s: 3_000_000, queue: Duration::from_millis(100) };
+
+/// Ends the clients' work, also if the test fails.
+struct End<'a>(&'a AtomicBool);
+
+impl Drop for End<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+}
 
 /// Starts three nodes in one region. Returns the positions of the home and of the others.
 fn start(scratch: &Scratch) -> (Cluster, usize, [usize; 2]) {
@@ -28,13 +38,6 @@ fn start(scratch: &Scratch) -> (Cluster, usize, [usize; 2]) {
 /// Increments a counter on each connection before, during and after an event. Checks that each
 /// command succeeds, and sees all increments that were answered before it.
 fn count_during(connections: &mut [Connection], event: impl FnOnce()) {
-    /// Ends the counting, also if the event fails.
-    struct End<'a>(&'a AtomicBool);
-    impl Drop for End<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::SeqCst);
-        }
-    }
     let number = |reply: String| reply.trim_matches('"').parse::<u64>().unwrap_or_else(|_| panic!("{reply}"));
     let first = number(connections[0].say("GET count"));
     let (highest, has_ended) = (AtomicU64::new(first), AtomicBool::new(false));
@@ -233,5 +236,39 @@ fn no_client_notices_that_the_home_is_removed() {
         let removal = format!("members/{}/remove", cluster.nodes[first].name());
         cluster.nodes[others[0]].command(&removal).unwrap();
         wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
+    });
+}
+
+/// Over HTTP, no node looks for a lost reply. So each call that the old home leaves open is an error.
+#[test]
+fn no_call_is_on_its_way_to_the_home_of_a_queue_database_when_that_has_stopped() {
+    let scratch = Scratch::new("queue-handover");
+    let builder = Cluster::build(scratch.path()).regions(&["eu", "us", "ap"]).options(&["--shards=8"]);
+    let mut cluster = start_with_disks(builder.faults().redis().links(1)).unwrap();
+    cluster.wait_healthy().unwrap();
+    repeat_until(&mut connect(&cluster)[0], "DBSIZE", "0");
+    let old = queue_databases::home(&cluster);
+    cluster.links().change(|_, _, link| link.delay = Duration::from_millis(10));
+    let mut old = cluster.nodes.remove(old);
+    // A node that is busy with syncs acts late on the end of the old tenure.
+    let slow = &cluster.nodes[0];
+    let _disk = slow_disk(slow, Duration::from_millis(400), Duration::ZERO).unwrap();
+    let (answered, has_stopped) = (AtomicU64::new(0), AtomicBool::new(false));
+    let repeat = |key: &str, body: &str| {
+        while !has_stopped.load(Ordering::SeqCst) {
+            let answer = slow.request("POST", &format!("/v1/kv/{key}"), &[], body.as_bytes()).unwrap();
+            assert!(answer.status < 300, "{}", answer.text());
+            answered.fetch_add(1, Ordering::SeqCst);
+        }
+    };
+    thread::scope(|scope| {
+        let _end = End(&has_stopped);
+        for _ in 0..4 {
+            scope.spawn(|| repeat("plain/count", r#"{"op":"increment"}"#));
+            // The list is empty, so the old home has no write to hand over.
+            scope.spawn(|| repeat("queue:16/jobs", r#"{"op":"pop"}"#));
+        }
+        wait_until(|| answered.load(Ordering::SeqCst) > 100, || "no client is answered".into());
+        assert!(old.terminate().unwrap().success());
     });
 }

@@ -11,8 +11,11 @@ use crate::node::clock;
 use meridian_api::error::{Code, Outcome};
 use meridian_core::base::id::{NodeId, ShardId};
 use meridian_core::cluster::coordinator::QueueMajority;
+use meridian_core::cluster::homes::HomeView;
 use meridian_core::node::{HomeState, Input, Level, Room, Tenure};
 use meridian_core::types::{Refusal, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,8 +32,8 @@ const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) enum QueueHome {
     /// This node, in a tenure.
     Here(OwnTenure),
-    /// Another node.
-    At(NodeId),
+    /// Another node. If it stops, it waits for the calls that hold this view.
+    At(NodeId, Arc<HomeView>),
 }
 
 /// The tenure in which a call has begun at this node.
@@ -81,10 +84,19 @@ impl Service {
     /// # Errors
     /// This node knows of none.
     pub(super) async fn queue_home(&self, shard: ShardId) -> Result<QueueHome, ServiceError> {
+        if !self.homes.has_served.load(Ordering::Relaxed) {
+            self.homes.has_served.store(true, Ordering::Relaxed);
+        }
         let known = self.node.queue_homes.of(shard);
         if known.is_want_due() {
             self.node.try_send(Input::WantHome(shard));
         }
+        // A home that stops is known for a while yet. It would end without an answer to a new call.
+        let at = |other: NodeId| {
+            let routes = self.homes.routes.load_full();
+            let is_on = routes.of(Some(shard)).iter().any(|holder| holder.id == other);
+            is_on.then_some(QueueHome::At(other, routes))
+        };
         let home = |state: &HomeState| {
             let Tenure { id, room, has_rounds, .. } = state.tenure;
             let own = OwnTenure { shard, id, room, has_rounds };
@@ -92,7 +104,7 @@ impl Service {
                 .tenure
                 .admits(clock::mono_ms())
                 .then_some(QueueHome::Here(own))
-                .or(state.other.map(QueueHome::At))
+                .or_else(|| state.other.and_then(at))
         };
         let (mut states, mut found) = (known.state.subscribe(), None);
         let chosen = states.wait_for(|state| {
@@ -113,7 +125,7 @@ impl Service {
     pub(super) async fn own_tenure(&self, shard: ShardId) -> Result<OwnTenure, ServiceError> {
         match self.queue_home(shard).await? {
             QueueHome::Here(tenure) => Ok(tenure),
-            QueueHome::At(_) => Err(Refusal::NoHome.into()),
+            QueueHome::At(..) => Err(Refusal::NoHome.into()),
         }
     }
 
@@ -178,7 +190,7 @@ impl Service {
         loop {
             let served = match self.queue_home(shard).await {
                 Ok(QueueHome::Here(tenure)) => here(tenure).await.unwrap_or_else(Served::from),
-                Ok(QueueHome::At(home)) => Attempt::at_home(self, home).ask(&frame()).await,
+                Ok(QueueHome::At(home, _routes)) => Attempt::at_home(self, home).ask(&frame()).await,
                 Err(error) => error.into(),
             };
             let passes = |error: &ServiceError| {

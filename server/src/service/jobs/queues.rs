@@ -197,9 +197,6 @@ impl<'a> HomeSearch<'a> {
         if !service.serves(self.shard) {
             return Err(ServiceError::not_served());
         }
-        if !service.homes.has_served.load(Ordering::Relaxed) {
-            service.homes.has_served.store(true, Ordering::Relaxed);
-        }
         loop {
             match service.queue_home(self.shard).await? {
                 // The client may have left while this node waited for a home.
@@ -213,11 +210,11 @@ impl<'a> HomeSearch<'a> {
                         }
                     }
                 }
-                QueueHome::At(home) if may_pass_on => {
+                QueueHome::At(home, _routes) if may_pass_on => {
                     let call = |job| self.call(HomeCall { job, may_pass_on: false, pop });
                     return service.run_at(home, job, memory, call).await;
                 }
-                QueueHome::At(_) => return Err(Refusal::NoHome.into()),
+                QueueHome::At(..) => return Err(Refusal::NoHome.into()),
             }
         }
     }
