@@ -239,7 +239,7 @@ fn no_client_notices_that_the_home_is_removed() {
     });
 }
 
-/// Over HTTP, no node looks for a lost reply. So each call that the old home leaves open is an error.
+/// Over HTTP, no node looks for a lost reply. So a call that the old home leaves open fails.
 #[test]
 fn no_call_is_on_its_way_to_the_home_of_a_queue_database_when_that_has_stopped() {
     let scratch = Scratch::new("queue-handover");
