@@ -295,7 +295,7 @@ fn restore_in_previous_release(source: &NodeProcess, directory: &Path) -> Result
     let switched = NodeProcess::start(&directory.join("switched"), &[])?;
     eventually(|| switched.cli(&["backup", "--full-every=1h", "--to"]).arg(&chains).run())?;
     let chain = fs::read_dir(chains)?.next().expect("a chain")?.path();
-    restore.clone().arg("--from").arg(chain).output()?.assert_exit(1, "version");
+    restore.clone().arg("--from").arg(chain).output()?.assert_exit(1, "use a newer `meridian`");
     restore.arg("--from").arg(&backup).run()?;
     ensure!(cluster.request(0, "GET", "/v1/kv/retried/a", "")?.text() == "1");
     cluster.request(0, "GET", "/v1/kv/strong.load/count", "").map(drop)
