@@ -2,10 +2,11 @@
 
 use crate::queue_databases::{self, connect};
 use crate::setup::{self, connect_all, expect, home, repeat_until};
-use meridian_harness::conditions::{SLOW_SYNC, fill_disk, slow_disk, start_with_disks};
+use meridian_harness::conditions::{SLOW_SYNC, fill_disk, hang_disk, slow_disk, start_with_disks};
 use meridian_harness::links::Bottleneck;
 use meridian_harness::resp::{Connection, encode_line};
 use meridian_harness::{Cluster, Scratch, pause_until, wait_until};
+use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -198,6 +199,30 @@ fn a_home_with_a_slow_disk_hands_its_role_over() {
         slow_disk(&cluster.nodes[first], SLOW_SYNC, Duration::ZERO).unwrap();
         wait_for_home(&cluster, &[first, others[0], others[1]], |home| home != first);
     });
+}
+
+#[test]
+fn the_home_answers_while_it_waits_for_its_disk_to_store_a_new_member() {
+    let scratch = Scratch::new("redis-new-member");
+    let builder = Cluster::build(scratch.path()).nodes(3).options(&["--shards=8"]);
+    let mut cluster = start_with_disks(builder.redis()).unwrap();
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect_all(&cluster);
+    expect(&mut connections[0], "SET count 0");
+    let first = home(&mut connections[0]);
+    let disk = hang_disk(&cluster.nodes[first], "MEMBERS.new").unwrap();
+    count_during(&mut connections, || {
+        for name in ["g1", "g2"] {
+            cluster.add(name, &["--gateway"]).unwrap();
+        }
+        wait_until(|| disk.delayed_syncs().unwrap() > 0, || cluster.nodes[first].log());
+        cluster.nodes[first].wait_connected(4).unwrap();
+    });
+    // The second gateway has come while the list with the first one was being written.
+    disk.heal().unwrap();
+    assert!(cluster.nodes[first].terminate().unwrap().success());
+    let stored = fs::read_to_string(cluster.nodes[first].data().join("MEMBERS")).unwrap();
+    assert!(stored.contains(r#""g1""#) && stored.contains(r#""g2""#), "{stored}");
 }
 
 #[test]

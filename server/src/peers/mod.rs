@@ -12,8 +12,8 @@
 //! - A connection without packets for 3 s is closed. Members that are not
 //!   connected are dialled again several times a second, so QUIC's growing retry intervals do not
 //!   delay a reconnection.
-//! - Everything runs on one thread. It never reads the database. While the driver is busy, it only
-//!   stops reading from peers.
+//! - Everything runs on one thread. It never reads the database, and never waits for a sync. While
+//!   the driver is busy, it only stops reading from peers.
 //!
 //! The modules are listed in reading order.
 
@@ -150,6 +150,7 @@ pub fn start(
         join: config.join,
         fault_names: config.fault_names,
         has_new_addresses: Notify::new(),
+        has_new_members: Notify::new(),
         name_claim: watch::Sender::new(NameClaim::Unchecked),
         cold: ColdReaders::new(node.clone(), metrics.cold_reads.clone()),
         node,
@@ -408,11 +409,15 @@ impl PeersState {
                 });
             }
         });
-        // If the sender is dropped, the thread stops too.
-        let _stop = stopped.wait_for(|stop| *stop).await;
-        let endpoint = &self.endpoint.endpoint;
-        endpoint.close(CloseReason::Stopping.code(), CloseReason::Stopping.text().as_bytes());
-        let _too_slow = timeout(STOP_TIME_MAX, endpoint.wait_idle()).await;
+        let stored = self.store_members(stopped.clone());
+        let closed = async {
+            // If the sender is dropped, the thread stops too.
+            drop(stopped.wait_for(|stop| *stop).await);
+            let endpoint = &self.endpoint.endpoint;
+            endpoint.close(CloseReason::Stopping.code(), CloseReason::Stopping.text().as_bytes());
+            let _too_slow = timeout(STOP_TIME_MAX, endpoint.wait_idle()).await;
+        };
+        tokio::join!(stored, closed);
     }
 
     async fn tick(self: Arc<Self>) {

@@ -10,6 +10,8 @@ use crate::peers::table::state::PeersState;
 use meridian_api::cluster::Role;
 use meridian_core::base::id::NodeId;
 use std::collections::BTreeSet;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 
 impl PeersState {
     /// Returns the gateways that have departed.
@@ -29,8 +31,8 @@ impl PeersState {
         table.members.all().iter().filter(|member| !departed.contains(&member.node())).cloned().collect()
     }
 
-    /// Merges members that a peer sent into the member list. If the list changes, stores it, and
-    /// sends it to all peers.
+    /// Merges members that a peer sent into the member list. If the list changes, has it stored,
+    /// and sends it to all peers.
     pub(super) fn merge_members(&self, table: &mut PeerTable, received: &[Member]) {
         let (departed, before) = (self.departed(table), self.shared_members(table));
         let is_removed = |node| self.node.membership().is_removed(node);
@@ -38,14 +40,30 @@ impl PeersState {
         if !table.members.merge(received, &self.handshake.cluster, is_removed) {
             return;
         }
-        if let Err(error) = self.data_dir.keep_members(table.members.all()) {
-            tracing::error!(%error, "cannot write the member list");
-        }
+        self.has_new_members.notify_one();
         let members = self.shared_members(table);
         if members != before {
             tracing::info!(members = members.len(), "the member list has changed");
             for connection in table.connections() {
                 tokio::spawn(link::send_members(connection, members.clone()));
+            }
+        }
+    }
+
+    /// Stores the member list after each change, until the node has `stopped` and the last change
+    /// is stored.
+    pub(in crate::peers) async fn store_members(&self, mut stopped: watch::Receiver<bool>) {
+        loop {
+            tokio::select! {
+                biased;
+                () = self.has_new_members.notified() => {}
+                _ = stopped.wait_for(|stop| *stop) => return,
+            }
+            let (data_dir, members) = (self.data_dir.clone(), self.table().members.all().to_vec());
+            // If this thread waited for a slow disk, the peers would take its silence for a failure.
+            let stored = spawn_blocking(move || data_dir.keep_members(&members)).await;
+            if let Err(error) = stored.expect("writing a file does not panic") {
+                tracing::error!(%error, "cannot write the member list");
             }
         }
     }

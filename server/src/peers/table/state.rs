@@ -32,6 +32,8 @@ pub(in crate::peers) struct PeersState {
     pub(in crate::peers) join: Vec<String>,
     pub(in crate::peers) fault_names: Option<PathBuf>,
     pub(in crate::peers) has_new_addresses: Notify,
+    /// Notified when the member list differs from its file.
+    pub(in crate::peers) has_new_members: Notify,
     /// The result of the table's `claim_answers`, which every call reads.
     pub(in crate::peers) name_claim: watch::Sender<NameClaim>,
     pub(in crate::peers) node: NodeHandle,
