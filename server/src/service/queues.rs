@@ -15,7 +15,6 @@ use meridian_core::cluster::homes::HomeView;
 use meridian_core::node::{HomeState, Input, Level, Room, Tenure};
 use meridian_core::types::{Refusal, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -84,9 +83,7 @@ impl Service {
     /// # Errors
     /// This node knows of none.
     pub(super) async fn queue_home(&self, shard: ShardId) -> Result<QueueHome, ServiceError> {
-        if !self.homes.has_served.load(Ordering::Relaxed) {
-            self.homes.has_served.store(true, Ordering::Relaxed);
-        }
+        self.homes.note_job();
         let known = self.node.queue_homes.of(shard);
         if known.is_want_due() {
             self.node.try_send(Input::WantHome(shard));

@@ -4,7 +4,7 @@
 
 use arc_swap::ArcSwap;
 use meridian_core::cluster::homes::{Fitness, HomeView};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The present views.
 #[derive(Default)]
@@ -13,13 +13,23 @@ pub(in crate::service) struct Homes {
     pub(in crate::service) routes: ArcSwap<HomeView>,
     /// The view for running jobs at this node.
     pub(in crate::service) duties: ArcSwap<Duties>,
-    /// True once this node has run a job.
-    pub(in crate::service) has_served: AtomicBool,
+    /// True once this node has run a job, or has passed one on to the home of a queue database.
+    pub(super) has_served: AtomicBool,
     /// The last time at which the disk had room, in milliseconds.
     pub(in crate::service) had_room_ms: AtomicU64,
     /// The time until which writes wait for another home if the disk is full, in milliseconds; 0 if
     /// no node would take over.
     pub(in crate::service) holds_until_ms: AtomicU64,
+}
+
+impl Homes {
+    /// Records that this node takes part in jobs, so that it hands them over when it stops.
+    pub(in crate::service) fn note_job(&self) {
+        // A store for each job would make all threads share a cache line that changes.
+        if !self.has_served.load(Ordering::Relaxed) {
+            self.has_served.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The terms on which this node runs jobs.

@@ -204,10 +204,7 @@ impl Service {
                 && clock::mono_ms() < self.homes.holds_until_ms.load(Ordering::Relaxed)
                 && job.units.iter().any(Unit::writes);
             if !duties.is_taking_over && !holds_for_deputy {
-                // A store would make all threads share a cache line that changes.
-                if !self.homes.has_served.load(Ordering::Relaxed) {
-                    self.homes.has_served.store(true, Ordering::Relaxed);
-                }
+                self.homes.note_job();
                 return Ok(duties);
             }
             drop(duties);
