@@ -5,7 +5,7 @@ use anyhow::Result;
 use meridian_harness::http::Client;
 use meridian_harness::resp::{Connection, Frame, encode};
 use meridian_harness::{Cluster, wait_until};
-use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
+use porcupine_rs::{CheckResult, Model, Operation, check_operations_info_timeout, check_operations_timeout};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 pub(crate) const NODES: usize = 4;
 /// Minimum number of answers at each working node, in each phase.
 const ANSWERS_MIN: usize = 50;
+/// Maximum time of the judge's search. Then its verdict is `Unknown`.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(60);
 /// Adds a job. The log tells at the end which writes without an answer have happened.
 const PUSH: &str = "redis.call('RPUSH', 'log', ARGV[1])
     return {redis.call('INCR', 'count'), redis.call('RPUSH', 'jobs', ARGV[1])}";
@@ -48,7 +50,7 @@ impl Model for OneRedis {
     /// The count and the jobs.
     type State = (i64, VecDeque<u64>);
     type Op = Action;
-    type Metadata = ();
+    type Metadata = Call;
 
     fn init() -> Self::State {
         (0, VecDeque::new())
@@ -244,9 +246,32 @@ fn number(reply: &Frame) -> i64 {
     }
 }
 
-/// Judges the calls. A write without an answer is left out unless the log has it. Then it must have
-/// happened before the first answer to a later write: it cannot take effect late.
+/// Judges the calls.
 pub(crate) fn check(calls: &[Call], log: &BTreeSet<u64>) -> CheckResult {
+    check_operations_timeout(&operations(calls, log), SEARCH_TIME_MAX)
+}
+
+/// Describes the end of the longest order that one Redis could have given the calls, and the first
+/// calls that do not fit behind it.
+pub(crate) fn explain(calls: &[Call], log: &BTreeSet<u64>) -> String {
+    let (_, found) = check_operations_info_timeout(&operations(calls, log), SEARCH_TIME_MAX);
+    let operations = &found.partition_ops[0];
+    let orders = found.partial_linearizations.into_iter().flatten();
+    let order = orders.max_by_key(Vec::len).unwrap_or_default();
+    let ordered = BTreeSet::from_iter(order.iter().copied());
+    let mut rest = Vec::from_iter((0..operations.len()).filter(|at| !ordered.contains(at)));
+    rest.sort_by_key(|at| operations[*at].call_time);
+    let lines = |part: &[usize]| {
+        let calls = part.iter().filter_map(|at| operations[*at].metadata);
+        calls.map(|call| format!("  {call:?}\n")).collect::<String>()
+    };
+    let (last, next) = (&order[order.len().saturating_sub(10)..], &rest[..rest.len().min(10)]);
+    format!("{} calls fit, the last of them:\n{}These do not:\n{}", order.len(), lines(last), lines(next))
+}
+
+/// Returns the calls for the judge. A write without an answer is left out unless the log has it.
+/// Then it must have happened before the first answer to a later write: it cannot take effect late.
+fn operations(calls: &[Call], log: &BTreeSet<u64>) -> Vec<Operation<OneRedis>> {
     let operation = |call: &Call| {
         let return_time = match call.action {
             _ if call.is_answered => call.ended,
@@ -263,9 +288,8 @@ pub(crate) fn check(calls: &[Call], log: &BTreeSet<u64>) -> CheckResult {
             call_time: call.began,
             return_time,
             op: call.action,
-            metadata: None,
+            metadata: Some(*call),
         })
     };
-    let operations: Vec<_> = calls.iter().filter_map(operation).collect();
-    check_operations_timeout::<OneRedis>(&operations, Duration::from_secs(60))
+    calls.iter().filter_map(operation).collect()
 }

@@ -1,17 +1,18 @@
 //! A queue database is one Redis through the failures of its home. Database 0 is one through all
 //! changes of its home that are no failure, and loses no write in the others.
 
-use crate::history::{Action, Call, NODES, Recorder, check, log, record};
+use crate::history::{Action, Call, NODES, Recorder, check, explain, log, record};
 use crate::queue_databases::{connect, home};
 use crate::setup::{self, expect, start};
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use meridian_harness::strong::LeaderFault;
-use meridian_harness::{Cluster, Scratch, conditions, sized};
+use meridian_harness::{Cluster, NodeProcess, Scratch, conditions, sized};
 use porcupine_rs::CheckResult;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use std::{env, fs};
+use std::env;
+use std::time::SystemTime;
 
 fn undergo_faults(cluster: &mut Cluster, recorder: &Recorder) -> Result<()> {
     recorder.wait_for_answers(None, "at first");
@@ -99,12 +100,15 @@ fn a_region_is_one_redis_through_restarts_and_a_cut_link_and_loses_no_write_in_a
     events.extend(LeaderFault::ALL.map(RegionEvent::Failure));
     let mut events = events.repeat(sized(1, 5));
     events.shuffle(&mut rng);
+    let restarts = env::var("MERIDIAN_RESTARTS").map_or(Ok(0), |count| count.parse())?;
+    events.extend([RegionEvent::Restart].repeat(restarts));
     for (step, event) in events.into_iter().enumerate() {
         let home = setup::home(&mut cluster.nodes[0].redis_client());
         let at = if rng.random_ratio(2, 3) { home } else { (home + rng.random_range(1..NODES)) % NODES };
         let nodes = [at, (at + rng.random_range(1..NODES)) % NODES];
         let replay = format!("REDIS_SEED={seed}, step {step}: {event:?} of {nodes:?}, with the home {home}");
         println!("{replay}");
+        let began = SystemTime::now();
         let calls = record(&mut cluster, 0, |cluster, recorder| event.undergo(nodes, cluster, recorder))?;
         cluster.wait_converged()?;
         let connection = &mut cluster.nodes[0].redis_client();
@@ -115,12 +119,14 @@ fn a_region_is_one_redis_through_restarts_and_a_cut_link_and_loses_no_write_in_a
             }
         }
         // In a failure, two homes may serve.
-        if !matches!(event, RegionEvent::Failure(_)) && check(&calls, &log) != CheckResult::Ok {
-            let kept = concat!(env!("CARGO_TARGET_TMPDIR"), "/region-history.txt");
-            let lines = calls.iter().map(|call| format!("{call:?}"));
-            let lines = lines.chain([format!("{log:?}")]).chain(cluster.nodes.iter().map(|node| node.log()));
-            fs::write(kept, Vec::from_iter(lines).join("\n"))?;
-            bail!("the region is not one Redis; {replay}; the calls and the logs are in {kept}");
+        if !matches!(event, RegionEvent::Failure(_)) {
+            let verdict = check(&calls, &log);
+            ensure!(
+                verdict == CheckResult::Ok,
+                "the region is not one Redis ({verdict:?}); {replay}\nThe calls began at {began:?}. {}{}",
+                explain(&calls, &log),
+                cluster.nodes.iter().map(NodeProcess::log).collect::<Vec<_>>().join("\n")
+            );
         }
         expect(connection, "DEL log count jobs");
     }
