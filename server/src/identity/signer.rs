@@ -6,7 +6,8 @@ use super::files::{parsed, read_key};
 use super::revocation::{RevocationList, key_id};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    RevokedCertParams, SignatureAlgorithm,
 };
 use ring::rand::{SecureRandom as _, SystemRandom};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -20,6 +21,9 @@ pub(super) const NODE_PREFIX: &str = "Meridian node ";
 const AUTHORITY_LIFE: Duration = Duration::days(3650);
 /// Time by which certificates are backdated, so that nodes whose clocks are behind accept them.
 const BACKDATED: Duration = Duration::days(1);
+/// The algorithm of new keys. With P-384, which rcgen would choose, a handshake takes so long that
+/// a busy node falls behind its peers' attempts to connect.
+const KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 
 /// The certificate of an authority, and the matching key.
 pub(super) struct Signer {
@@ -30,7 +34,7 @@ pub(super) struct Signer {
 impl Signer {
     /// Creates a key and a self-signed certificate.
     pub(super) fn generate(name: String) -> Result<Signer, IdentityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let mut params = params(name, Vec::new(), AUTHORITY_LIFE)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -75,7 +79,7 @@ impl Signer {
         hosts: Vec<String>,
         days: u16,
     ) -> Result<(CertificateDer<'static>, KeyPair), IdentityError> {
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let mut params = params(format!("{NODE_PREFIX}{name}"), hosts, Duration::days(days.into()))?;
         params.not_after = params.not_after.min(self.expires());
         params.is_ca = IsCa::ExplicitNoCa;

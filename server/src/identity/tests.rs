@@ -6,6 +6,7 @@ use super::*;
 use std::path::Path;
 use std::{fs, thread};
 use uuid::Uuid;
+use x509_parser::oid_registry::OID_SIG_ECDSA_WITH_SHA256;
 
 fn authority(directory: &Path) -> Authority {
     Authority::init(directory).unwrap();
@@ -30,6 +31,16 @@ fn a_bundle_belongs_to_one_node_and_can_be_read_again() {
     assert!(refused.contains("does not belong to node \"n2\""), "{refused}");
     let refused = Bundle::read(&dir.path().join("ca"), "n1").err().unwrap().to_string();
     assert!(refused.contains("meridian tls issue n1"), "{refused}");
+}
+
+#[test]
+fn authorities_and_nodes_get_keys_on_the_fast_curve() {
+    let dir = tempfile::tempdir().unwrap();
+    let bundle = authority(dir.path()).issue("n1", &[], 1).unwrap();
+    let certificate = files::parsed(&bundle.certificate.chain()[0]);
+    assert_eq!(certificate.public_key().parsed().unwrap().key_size(), 256);
+    // rcgen signs with SHA-256 only if the authority's key is on P-256.
+    assert_eq!(certificate.signature_algorithm.algorithm, OID_SIG_ECDSA_WITH_SHA256);
 }
 
 #[test]
