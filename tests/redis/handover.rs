@@ -125,6 +125,18 @@ fn timed_a_home_that_returns_and_is_slow_to_connect_serves_no_old_value() {
 }
 
 #[test]
+fn timed_a_node_that_starts_without_its_peers_serves_within_ten_seconds() {
+    let scratch = Scratch::new("redis-no-contact");
+    let (mut cluster, first, _) = start(&scratch);
+    assert!(cluster.nodes[first].terminate().unwrap().success());
+    cluster.links().change(|from, to, link| link.is_cut = from == first || to == first);
+    cluster.nodes[first].restart().unwrap();
+    let ready = Instant::now();
+    expect(&mut cluster.nodes[first].redis_client(), "INCR count -> 1");
+    assert!(ready.elapsed() < Duration::from_secs(10), "the command has waited {:?}", ready.elapsed());
+}
+
+#[test]
 fn a_region_has_one_home_while_one_link_is_cut_and_when_a_cut_off_home_returns() {
     let scratch = Scratch::new("redis-detour");
     let (cluster, first, others) = start(&scratch);
