@@ -75,6 +75,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// Range of the random time between attempts to connect, in milliseconds.
 const REDIAL_MS: Range<u64> = 250..500;
+/// Time without a further attempt of a peer after which all that waited in the socket are read.
+const ATTEMPTS_GAP: Duration = Duration::from_millis(2);
 /// Time between calls of the driver to look at the clock.
 const TICK: Duration = Duration::from_millis(100);
 /// Maximum time to tell the peers that the node stops. Those that do not get it notice the silence.
@@ -400,13 +402,15 @@ impl PeersState {
         let accepting = self.clone();
         tokio::spawn(async move {
             let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-            while let Some(incoming) = accepting.endpoint.endpoint.accept().await {
-                let permit = handshakes.clone().acquire_owned().await;
-                let accepted = accepting.clone().accept(incoming);
-                tokio::spawn(async move {
-                    accepted.await;
-                    drop(permit);
-                });
+            while let Some(attempts) = accepting.endpoint.newest_attempts(ATTEMPTS_GAP).await {
+                for incoming in attempts {
+                    let permit = handshakes.clone().acquire_owned().await;
+                    let accepted = accepting.clone().accept(incoming);
+                    tokio::spawn(async move {
+                        accepted.await;
+                        drop(permit);
+                    });
+                }
             }
         });
         let stored = self.store_members(stopped.clone());

@@ -45,13 +45,13 @@ enum HandshakeError {
 }
 
 impl HandshakeError {
-    /// True if the cause is that one of the two nodes stops.
-    fn is_of_stop(&self) -> bool {
+    /// True if the cause is that one of the two nodes stops, or that the peer has a newer attempt.
+    fn is_harmless(&self) -> bool {
         match self {
             HandshakeError::Dial(ConnectError::EndpointStopping)
             | HandshakeError::Connection(ConnectionError::LocallyClosed)
             | HandshakeError::Refused(CloseReason::Stopping) => true,
-            // The answer of an endpoint that is closing.
+            // The answer of an endpoint that is closing, or has chosen another attempt.
             HandshakeError::Connection(ConnectionError::ConnectionClosed(closed)) => {
                 closed.error_code == TransportErrorCode::CONNECTION_REFUSED
             }
@@ -69,7 +69,9 @@ impl PeersState {
         if !unlisted.is_empty() {
             self.merge_members(&mut table, &unlisted);
         }
-        let targets = self.search(&mut table);
+        let mut targets = self.search(&mut table);
+        // A peer has answered if hellos are being exchanged. A further attempt would be superfluous.
+        targets.retain(|target| target.node.is_none_or(|node| !table.handshakes.contains(&node)));
         for target in table.attempts.begin(targets) {
             tokio::spawn(self.clone().attempt(target));
         }
@@ -92,7 +94,7 @@ impl PeersState {
                 table.addresses.record_cause(&address, None);
                 return;
             }
-            Ok(Err(error)) if error.is_of_stop() => return,
+            Ok(Err(error)) if error.is_harmless() => return,
             // A refusal has been logged.
             Ok(Err(HandshakeError::Refused(reason))) => {
                 table.addresses.record_cause(&address, Some(reason.text().into()));
@@ -350,7 +352,9 @@ mod tests {
             let closed = quinn::ConnectionClose { error_code, frame_type: None, reason: "".into() };
             HandshakeError::Connection(ConnectionError::ConnectionClosed(closed))
         };
-        assert!(closed(TransportErrorCode::CONNECTION_REFUSED).is_of_stop());
-        assert!(!closed(TransportErrorCode::crypto(rustls::AlertDescription::UnknownCA.into())).is_of_stop());
+        assert!(closed(TransportErrorCode::CONNECTION_REFUSED).is_harmless());
+        assert!(
+            !closed(TransportErrorCode::crypto(rustls::AlertDescription::UnknownCA.into())).is_harmless()
+        );
     }
 }

@@ -7,16 +7,20 @@ use super::verifier::{RecordingVerifier, Shown};
 use crate::identity::{Bundle, provider};
 use anyhow::Context as _;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{ClientConfig, Endpoint, EndpointConfig, Runtime, ServerConfig, TokioRuntime, TransportConfig};
+use quinn::{
+    ClientConfig, Endpoint, EndpointConfig, Incoming, Runtime, ServerConfig, TokioRuntime, TransportConfig,
+};
 use quinn_proto::HashedConnectionIdGenerator;
 use ring::hmac;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use rustls::client::Resumption;
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// Maximum time without a packet from a peer. Then the connection is closed.
 pub(in crate::peers) const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -41,6 +45,8 @@ const FIRST_REQUESTS_MAX: u32 = 16;
 /// Maximum number of simultaneous incoming handshakes. As many others wait, and further ones are
 /// refused.
 pub(in crate::peers) const HANDSHAKES_MAX: usize = 64;
+/// Maximum number of waiting attempts among which the newest are chosen. The others come next.
+const WAITING_ATTEMPTS_MAX: usize = 1024;
 
 /// The QUIC endpoint. Each handshake uses the newest certificates.
 pub(in crate::peers) struct PeerEndpoint {
@@ -62,6 +68,23 @@ impl PeerEndpoint {
     /// Returns the configuration for accepting.
     pub(in crate::peers) fn server_config(&self) -> Arc<ServerConfig> {
         Arc::new(server_config(&self.bundles.borrow(), &self.transport))
+    }
+
+    /// Waits for attempts to connect, until none has come for the time `gap`. Returns the newest
+    /// one of each address, or `None` if the endpoint is closed.
+    ///
+    /// A peer tries several times a second. So a node that starts, or is short of processor time,
+    /// finds many attempts that were given up. If it answered all, it would fall further behind.
+    pub(in crate::peers) async fn newest_attempts(&self, gap: Duration) -> Option<Vec<Incoming>> {
+        let first = self.endpoint.accept().await?;
+        let mut newest = BTreeMap::from([(first.remote_address(), first)]);
+        for _ in 1..WAITING_ATTEMPTS_MAX {
+            let Ok(Some(next)) = timeout(gap, self.endpoint.accept()).await else { break };
+            if let Some(older) = newest.insert(next.remote_address(), next) {
+                older.refuse();
+            }
+        }
+        Some(newest.into_values().collect())
     }
 }
 
@@ -172,9 +195,9 @@ fn client_crypto(bundle: &Bundle, shown: Shown) -> QuicClientConfig {
 mod tests {
     use super::*;
     use crate::identity::authority::Authority;
+    use futures_util::future::join_all;
     use quinn::{Connection, ConnectionError};
     use std::net::Ipv4Addr;
-    use tokio::time::timeout;
 
     const TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -237,6 +260,25 @@ mod tests {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         assert_eq!(set_buffers(&socket, 64 << 10), Ok(64 << 10));
         assert!(set_buffers(&socket, 1 << 30).unwrap() < 1 << 30);
+    }
+
+    #[tokio::test]
+    async fn only_the_newest_waiting_attempt_of_each_peer_is_answered() {
+        let [n1, n2] = bundles(["n1", "n2"]);
+        let (server, address) = start(&n1);
+        let [eager, other] = [(); 2].map(|()| start(&n2).0);
+        let name = n1.cluster.server_name(n1.node());
+        let mut attempts = Vec::new();
+        for peer in [&eager, &other, &eager, &eager] {
+            let config = peer.client_config(Shown::default());
+            attempts.push(peer.endpoint.connect_with(config, address, &name).unwrap());
+            // Attempts that wait together for a new socket are sent in another order.
+            tokio::task::yield_now().await;
+        }
+        let newest = server.newest_attempts(Duration::from_millis(200)).await.unwrap();
+        let _accepted = Vec::from_iter(newest.into_iter().map(|incoming| incoming.accept().unwrap()));
+        let ended = join_all(attempts).await;
+        assert_eq!(Vec::from_iter(ended.iter().map(Result::is_ok)), [false, true, false, true]);
     }
 
     #[tokio::test]
