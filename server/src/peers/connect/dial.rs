@@ -70,7 +70,7 @@ impl PeersState {
             self.merge_members(&mut table, &unlisted);
         }
         let mut targets = self.search(&mut table);
-        // A peer has answered if hellos are being exchanged. A further attempt would be superfluous.
+        // A peer that exchanges hellos has answered, so a further attempt would be superfluous.
         targets.retain(|target| target.node.is_none_or(|node| !table.handshakes.contains(&node)));
         for target in table.attempts.begin(targets) {
             tokio::spawn(self.clone().attempt(target));

@@ -60,7 +60,7 @@ impl PeersState {
                 _ = stopped.wait_for(|stop| *stop) => return,
             }
             let (data_dir, members) = (self.data_dir.clone(), self.table().members.all().to_vec());
-            // If this thread waited for a slow disk, the peers would take its silence for a failure.
+            // If this thread waited for the disk, peers would take its silence for a failure.
             let stored = spawn_blocking(move || data_dir.keep_members(&members)).await;
             if let Err(error) = stored.expect("writing a file does not panic") {
                 tracing::error!(%error, "cannot write the member list");
