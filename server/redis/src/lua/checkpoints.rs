@@ -13,6 +13,8 @@ const VERSIONS: [u8; 2] = [14, 3];
 const CHECK: u32 = 24;
 /// The opcode `JUMPX`, whose distance has 24 bits. Other jumps have 16.
 const LONG_JUMP: u8 = 67;
+/// The flag of a function that ends with the cost of inlining it.
+const INLINABLE: u8 = 8;
 
 /// True for the opcodes of comparisons by order, arithmetic, `..`, `#`, and the start of a numeric
 /// `for`. A metamethod can make each of them call a slow function too.
@@ -29,8 +31,8 @@ fn is_jump(opcode: u8) -> bool {
 /// later compiler writes.
 fn length(opcode: u8) -> Option<usize> {
     match opcode {
-        60 | 62 | 68 | 73..=75 | 83.. => None,
-        7 | 8 | 12 | 15 | 16 | 20 | 27..=32 | 53 | 55 | 58 | 66 | 77..=80 => Some(2),
+        60 | 62 | 68 | 73..=75 | 83..=86 | 88.. => None,
+        7 | 8 | 12 | 15 | 16 | 20 | 27..=32 | 53 | 55 | 58 | 66 | 77..=80 | 87 => Some(2),
         _ => Some(1),
     }
 }
@@ -93,7 +95,7 @@ impl<'a> Copier<'a> {
 
     fn function(&mut self) -> Option<()> {
         // The sizes, the flags and the types.
-        self.copy(5)?;
+        let flags = self.copy(5)?[4];
         self.string()?;
         let count = self.take_number()?;
         let code = self.take_words(count)?;
@@ -106,9 +108,19 @@ impl<'a> Copier<'a> {
         self.number().and_then(|_| self.number())?;
         (self.copy(1)? == [1]).then_some(())?;
         let lines = self.take_lines(count)?;
-        self.put_lines(&sources.into_iter().map(|source| lines[source]).collect::<Vec<_>>());
-        // There are no names of variables and no feedback slots, which would refer to the code too.
-        (self.copy(2)? == [0, 0]).then_some(())
+        self.put_lines(&sources.iter().map(|source| lines[*source]).collect::<Vec<_>>());
+        // There are no names of variables, which would refer to the code too.
+        (self.copy(1)? == [0]).then_some(())?;
+        // Each feedback slot is that of a call, and has its index.
+        for _ in 0..self.number()? {
+            (self.copy(1)? == [0]).then_some(())?;
+            let call = self.take_number()?;
+            self.put_number(sources.partition_point(|source| *source < call));
+        }
+        if flags & INLINABLE != 0 {
+            self.number()?;
+        }
+        Some(())
     }
 
     fn constant(&mut self) -> Option<()> {
@@ -177,7 +189,7 @@ impl<'a> Copier<'a> {
     }
 
     fn take_number(&mut self) -> Option<usize> {
-        let bytes = self.take(self.rest.iter().take(5).position(|byte| *byte < 128)? + 1)?;
+        let bytes = self.take(self.rest.iter().take(10).position(|byte| *byte < 128)? + 1)?;
         Some(bytes.iter().rev().fold(0, |number, byte| number << 7 | usize::from(byte & 127)))
     }
 
@@ -207,6 +219,7 @@ mod tests {
             "local c = a < b a = c and a + 1 or b",
             "t = {x = 1, y = a, a, b, ...} b = t.y + #t",
             "t[a] = {z = 'z', n = true} b += if a >= 7 then 1 else 2",
+            "b = (function(c, d) local e = math.max(c * 2, d) return e - d * c % 5 end)(a, b) % 9",
             "if a == 13 then b = a + nil end",
             "\n\n\n",
         ];
@@ -219,6 +232,7 @@ mod tests {
             "do local n = 0 while n < 2 do n += 1 # end end",
             "do local n = 0 repeat n += 1 # until n >= 2 end",
             "local function f(...) # return a - 1 end a = f(b)",
+            "local function g(a, b, t, ...) # b = math.abs(a * b) return b + a end b = g(a, 2, {}) % 7",
         ];
         let simple = proptest::sample::select(simple.to_vec()).prop_map(String::from);
         simple.prop_recursive(4, 40, 5, move |inner| {
