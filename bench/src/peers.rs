@@ -29,8 +29,7 @@ Concurrent writes of such keys merge. Strong keys are linearizable.
 Redis answers a SET when its own disk has synced it (`appendfsync always`). All data is in memory.
 So it is with Valkey. Kvrocks syncs each write too, and keeps its data in RocksDB.
 etcd answers a write when two of three disks have synced it. All its keys are linearizable.
-Bare HTTP stores nothing, and the bare disk has no network. The writing thread is the rate at which
-the node's one writing thread would be busy all the time.
+Bare HTTP stores nothing, and the bare disk has no network.
 ";
 
 /// An installed program.
