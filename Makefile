@@ -152,7 +152,7 @@ dev: .setup ## starts three unoptimized nodes on this machine until Ctrl-C
 
 .PHONY: screenshot
 screenshot: TEST_BROWSER = chromium
-screenshot: build .node-tools ## takes the picture of the dashboard for the README, in a minute
+screenshot: build .node-tools ## takes the picture of the dashboard for the manual, in a minute
 	@directory=$$(mktemp -d); \
 	exec 3< <(XDG_DATA_HOME="$$directory" exec "$(TARGET_DIRECTORY)/release/meridian" dev --faults \
 		--http-base 21480 --data-dir "$$directory/dev"); \
