@@ -103,10 +103,13 @@ fn only_the_pinned_node_applies_a_write_and_any_holder_answers_its_repeat() -> R
             let asked = write.send(node, "new")?;
             assert_eq!(refusal(&asked), (428, "not_applied".into()), "{target} at {index}");
             assert_eq!(pin_of(&asked), pins[holder_of(&asked)]);
-            let answer = write.send(node, &pins[1])?;
-            assert_eq!((answer.status, holder_of(&answer)), (200, 1), "{}", answer.text());
-            // Each node has the next write go to itself, or to the holder that it prefers.
-            assert_eq!(pin_of(&answer), pin_of(&asked));
+            let other = 1 - holder_of(&asked);
+            let answer = write.send(node, &pins[other])?;
+            assert_eq!((answer.status, holder_of(&answer)), (200, other), "{}", answer.text());
+            // Each node has the next write go to itself, or to the holder that it prefers. The
+            // gateway may change its mind between two requests, so it is asked again.
+            let preferred = [asked, KeyedWrite::new(target, body).send(node, "new")?].map(|it| pin_of(&it));
+            assert!(preferred.contains(&pin_of(&answer)), "{target} at {index}: {answer:?}, {preferred:?}");
         }
     }
     let merging = KeyedWrite::new("/v1/kv/b/visits", RETURN).send(&cluster.nodes[2], "new")?;
