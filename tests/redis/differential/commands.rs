@@ -253,6 +253,8 @@ const SCRIPTS: [&str; 17] = [
     "return redis.error_reply('MY reason')",
     "return redis.sha1hex(ARGV[1])",
     "return cjson.encode({cjson.decode('{\"a\":[1,2.5,null,\"/\"]}')})",
+    "local function f(n) return (pcall(cjson.decode, ('['):rep(n) .. (']'):rep(n))) end return {f(128), f(1001)}",
+    "local t = {} t.a = t redis.call('SET', KEYS[1], 1) return {(pcall(cjson.encode, t)), 1}",
     "return {type(redis.call('GET', KEYS[1])), redis.call('TYPE', KEYS[1]).ok}",
     "local r = redis.pcall('HGET', KEYS[1], 'a') return type(r) == 'table' and r.err or r",
     "redis.call('SET', KEYS[1], 5) return redis.call('INCRBY', KEYS[1], 2 * 3) / 2",

@@ -75,7 +75,7 @@ redis/src/glob.rs PATTERN_BYTES_MAX
 core/src/value/group_record.rs GROUP_NAME_BYTES_MAX
 redis/src/commands/streams/deliveries.rs DELIVERED_MAX DELIVERED_BYTES_MAX
 redis/src/lua/script.rs TEXT_BYTES_MAX SCRIPTS_MAX
-redis/src/lua/limits.rs READER_TIME_MAX MEMORY_BYTES_MAX
+redis/src/lua/limits.rs READER_TIME_MAX MEMORY_BYTES_MAX DEPTH_MAX
 src/resp/link.rs UNSENT_BYTES_MAX STALL_TIME_MAX
 src/node/channels/inbox.rs INBOX_BYTES_MAX
 src/node/channels/topics.rs CHANNELS_BYTES_MAX PATTERNS_BYTES_MAX

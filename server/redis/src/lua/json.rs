@@ -40,7 +40,7 @@ fn put_value(out: &mut Vec<u8>, value: &Value, depth: usize) -> Result<()> {
         Value::Boolean(is_true) => put(out, if *is_true { b"true" } else { b"false" }),
         Value::String(text) => put_string(out, &text.as_bytes()),
         Value::Table(_) if depth == DEPTH_MAX => {
-            Err(reach(format!("Cannot serialise, excessive nesting ({})", depth + 1)))
+            Err(failure(format!("Cannot serialise, excessive nesting ({})", depth + 1)))
         }
         Value::Table(table) => match array_length(table)? {
             0 => put_object(out, table, depth + 1),
@@ -143,7 +143,7 @@ impl JsonParser<'_> {
     fn value(&mut self, first: JsonToken, depth: usize) -> Result<Value> {
         match first {
             JsonToken::Scalar(value) => Ok(value),
-            JsonToken::Mark(b'[' | b'{') if depth == DEPTH_MAX => Err(reach(format!(
+            JsonToken::Mark(b'[' | b'{') if depth == DEPTH_MAX => Err(failure(format!(
                 "Found too many nested data structures ({}) at character {}",
                 depth + 1,
                 self.position

@@ -19,7 +19,9 @@ pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of a reply, a command or a JSON text. They need a limit of their own, because a
 /// small table can refer to one value many times.
 pub(super) const OUTPUT_BYTES_MAX: usize = 64 << 20;
-/// Maximum nesting of a reply or a JSON value. It bounds the recursion on the caller's stack.
+// This bounds the recursion on the caller's stack.
+/// Maximum nesting of a script's reply, and of a value of `cjson` or `cmsgpack`. A deeper value is
+/// an error that `pcall` catches, as beyond 1,000 in Redis. A deeper reply undoes the script.
 pub(super) const DEPTH_MAX: usize = 128;
 
 /// The cheapest clock. It may lag by a few milliseconds.

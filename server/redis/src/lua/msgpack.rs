@@ -80,7 +80,7 @@ fn take(lua: &Lua, input: &mut &[u8], depth: usize) -> Result<Value> {
     use Marker::{Array16, Array32, FixArray, FixMap, FixStr, Map16, Map32, Str8, Str16, Str32};
     check_limits()?;
     if depth > DEPTH_MAX {
-        return Err(reach("Cannot unpack, too many nested data structures"));
+        return Err(failure("Cannot unpack, too many nested data structures"));
     }
     Ok(match Marker::from_u8(*whole(input.first().ok_or(()))?) {
         Marker::Null => whole(decode::read_nil(input)).map(|()| Value::Nil)?,

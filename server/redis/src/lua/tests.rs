@@ -152,11 +152,25 @@ fn memory_and_nesting_are_limited() {
     ]);
 }
 
+/// A message that a script cannot decode must not undo the pop that took it.
+#[test]
+fn a_value_that_is_nested_too_deeply_is_an_ordinary_error() {
+    for call in [
+        "cjson.decode, ('['):rep(N) .. (']'):rep(N)",
+        r#"cjson.decode, ('{"a":'):rep(N) .. 1 .. ('}'):rep(N)"#,
+        "cjson.encode, (function(t) for _ = 1, N do t = {a = t} end return t end)(1)",
+        r"cmsgpack.unpack, ('\129\1'):rep(N) .. '\1'",
+    ] {
+        for (depth, reply) in [("128", "$4 true"), ("129", "$5 false")] {
+            expect(&[(&format!("return tostring((pcall({})))", call.replace('N', depth)), reply)]);
+        }
+    }
+}
+
 #[test]
 fn a_script_cannot_catch_a_limit() {
     for cause in [
         "('a'):rep(1e8)",
-        "cjson.decode(('['):rep(1e5))",
         "cjson.decode('[' .. ('{},'):rep(4e6) .. '1]')",
         "redis.call('stop')",
         "redis.pcall('stop')",
