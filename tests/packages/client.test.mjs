@@ -428,6 +428,14 @@ test("sessions and levels avoid a node that is cut off or paused", async (contex
   await fails(hasty(500, `http://127.0.0.1:${PORT + 50}`).bucket("b").put("k", 1), "unreachable");
 });
 
+test("a lost session begins anew", async () => {
+  // No node has the write to b/k that this token names.
+  const ofAnotherCluster = "AdbFC-gAQQEAkC9Vwg3EAv0B";
+  const session = new Session(ofAnotherCluster);
+  await same(at(...SHARED).bucket("b", { session }).get("k"), undefined);
+  assert.ok(session.token && session.token !== ofAnotherCluster);
+});
+
 test("a call leaves a node that lacks its placement", async (context) => {
   const nodes = ownNodes(context);
   const [, outside] = await nodes.dev(PORT + 10);

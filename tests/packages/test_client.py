@@ -394,6 +394,13 @@ class Calls(Base):
         self.assertTrue(token and session.token == token, "a bad context does not end the session")
         self.assertEqual(list(bucket.entries()), [])
 
+    def test_a_lost_session_begins_anew(self):
+        # No node has the write to b/k that this token names.
+        of_another_cluster = "AdbFC-gAQQEAkC9Vwg3EAv0B"
+        session = Session(of_another_cluster)
+        self.assertIsNone(self.connect(SHARED).bucket("b", session=session).get("k"))
+        self.assertNotIn(session.token, ("", None, of_another_cluster))
+
     def test_a_write_that_misses_its_level_fails_and_is_not_repeated(self):
         def answer(connection):
             connection.recv(65536)
