@@ -241,7 +241,7 @@ const SHAS: [&str; 4] = [
     "e0",
 ];
 /// Scripts without errors of the language itself: Luau has other texts for those.
-const SCRIPTS: [&str; 17] = [
+const SCRIPTS: [&str; 19] = [
     "return {struct.pack('>I2i3bdc0s', 258, -2, -1, 1.5, ARGV[1] or '', 'z'), struct.size('!4bi')}",
     "return {struct.unpack('<dLc0', struct.pack('<dLc0', 2^40, 2, 'ab'))}",
     "if redis.nosuch then return 1 end redis.set_repl(redis.REPL_ALL) return string.gfind('a b', '%a')()",
@@ -253,8 +253,9 @@ const SCRIPTS: [&str; 17] = [
     "return redis.error_reply('MY reason')",
     "return redis.sha1hex(ARGV[1])",
     "return cjson.encode({cjson.decode('{\"a\":[1,2.5,null,\"/\"]}')})",
-    "local function f(n) return (pcall(cjson.decode, ('['):rep(n) .. (']'):rep(n))) end return {f(128), f(1001)}",
-    "local t = {} t.a = t redis.call('SET', KEYS[1], 1) return {(pcall(cjson.encode, t)), 1}",
+    "local function nested(n) return ('['):rep(n) .. (']'):rep(n) end \
+     return {(pcall(cjson.decode, nested(128))), (pcall(cjson.decode, nested(1001)))}",
+    "return {pcall(function() local t = {} t.a = t cjson.encode(t) end) or 0}",
     "return {type(redis.call('GET', KEYS[1])), redis.call('TYPE', KEYS[1]).ok}",
     "local r = redis.pcall('HGET', KEYS[1], 'a') return type(r) == 'table' and r.err or r",
     "redis.call('SET', KEYS[1], 5) return redis.call('INCRBY', KEYS[1], 2 * 3) / 2",
