@@ -8,6 +8,8 @@ use serde_json::json;
 use std::time::Duration;
 
 const ROUNDS: u64 = 3;
+/// On a busy machine, the cause of one round in three reaches the reader before it looks.
+const CAUSAL_ROUNDS: u64 = 15;
 const NARROW: Bottleneck = Bottleneck { bits_per_s: 8_000_000, queue: Duration::from_millis(200) };
 
 /// Starts three regions. The packets from the first node to those in `far` are late.
@@ -43,7 +45,7 @@ fn follow(node: &NodeProcess, [first, second]: [&str; 2], round: u64) {
 fn an_effect_never_shows_before_its_cause_and_a_batch_never_in_part() -> Result<()> {
     let scratch = Scratch::new("order-causal");
     let cluster = start(&scratch, &[2])?;
-    for round in 1..=ROUNDS {
+    for round in 1..=CAUSAL_ROUNDS {
         let value = json!([round]).to_string();
         cluster.request(0, "PUT", "/v1/kv/b/{t}cause", &value)?;
         wait_until(|| round_of(&cluster.nodes[1], "{t}cause") == round, String::new);
