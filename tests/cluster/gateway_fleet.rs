@@ -1,6 +1,6 @@
 //! Gateways that come and go, and their choice of a data node.
 
-use meridian_harness::{Cluster, NodeProcess, Program, Scratch, wait_until, wait_within};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, eventually, wait_until, wait_within};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -75,11 +75,17 @@ fn timed_a_gateway_turns_away_from_a_data_node_that_is_cut_off() {
     g1.wait_status(has_members(&["g1", "n1", "n2", "n3"])).unwrap();
     let put = g1.request("PUT", "/v1/kv/t/k?consistency=all", &[], b"old").unwrap();
     assert_eq!(put.status, 204, "{}", put.text());
-    let served_by = put.header("meridian-served-by").unwrap();
-    let chosen = cluster.nodes.iter().position(|node| served_by.starts_with(node.name())).unwrap();
-    let mut watch = g1.client().unwrap();
-    watch.send(b"GET /v1/watch/t HTTP/1.0\r\n\r\n").unwrap();
-    watch.read_until("event: bookmark").unwrap();
+    let served_by = || g1.get("/v1/kv/t/k").unwrap().header("meridian-served-by").unwrap().to_owned();
+    // A watch does not name its node, and the gateway can turn to another one with any request.
+    let (name, mut watch) = eventually(|| {
+        let (before, mut watch) = (served_by(), g1.client()?);
+        watch.send(b"GET /v1/watch/t HTTP/1.0\r\n\r\n")?;
+        watch.read_until("event: bookmark")?;
+        anyhow::ensure!(served_by() == before, "the gateway has left {before}");
+        Ok((before, watch))
+    })
+    .unwrap();
+    let chosen = cluster.nodes.iter().position(|node| name.starts_with(node.name())).unwrap();
     cluster.cut_off(chosen).unwrap();
     cluster.request((chosen + 1) % 3, "PUT", "/v1/kv/t/k", "new").unwrap();
     let read = || g1.get("/v1/kv/t/k").unwrap().text();
