@@ -11,7 +11,7 @@ use meridian_chaos::run::{self, ChaosOptions};
 use meridian_chaos::sites::Profile;
 use meridian_core::store::storage::{Read as _, Space};
 use meridian_harness::http::Client;
-use meridian_harness::{Cluster, Scratch, binary, copy_directory, eventually, members, sized};
+use meridian_harness::{Cluster, Scratch, binary, copy_directory, eventually, members, sized, wait_until};
 use meridian_server::disk::rocks::damaged::SalvageDb;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -97,7 +97,7 @@ impl Search {
     fn look(&mut self, cluster: &Cluster, moment: Moment<'_>) -> Result<()> {
         match moment {
             Moment::Start => {
-                cluster.nodes[0].command(&format!("plan/commit?placement=eu&copies={}", self.copies))?;
+                create(cluster, self.copies)?;
                 for node in &cluster.nodes {
                     let ((sender, stop), address, pause) = (mpsc::channel(), node.address(), self.pause);
                     self.writers.push((sender, thread::spawn(move || write(address, pause, &stop))));
@@ -169,6 +169,24 @@ impl Search {
         );
         Ok(())
     }
+}
+
+/// Creates the placement. Each node gets a write as soon as it knows of that. The packets of one
+/// holder are late meanwhile, so that no move ends before these writes.
+fn create(cluster: &Cluster, copies: &str) -> Result<()> {
+    let (target, value) = (format!("/v1/kv/{PLACED}/{}", marker(PLACED, "key")), marker(PLACED, "value"));
+    let late = |from| Duration::from_millis(if from == 1 { 700 } else { 0 });
+    cluster.links().change(|from, _, link| link.delay += late(from));
+    thread::scope(|scope| {
+        for node in &cluster.nodes {
+            let is_taken =
+                || node.request("PUT", &target, &[], value.as_bytes()).is_ok_and(|it| it.status == 204);
+            scope.spawn(move || wait_until(is_taken, || node.log()));
+        }
+        cluster.nodes[0].command(&format!("plan/commit?placement=eu&copies={copies}"))
+    })?;
+    cluster.links().change(|from, _, link| link.delay -= late(from));
+    cluster.wait_healthy()
 }
 
 /// Checks and deletes the copy of a node's directory. Returns the markers in its files and rows.
