@@ -26,7 +26,9 @@ fn strong_keys_are_linearizable_while_leaders_fail() {
     let mut cluster = strong::start(scratch.path()).unwrap();
     for round in 0..rounds {
         let calls = record(&mut cluster, round, |scope, cluster, recorder| {
-            for fault in LeaderFault::ALL {
+            // A leader that commits alone shows that to clients when it is cut off. If it is killed
+            // first, it may only fail to come back.
+            for fault in [LeaderFault::Cut, LeaderFault::Killed, LeaderFault::Paused] {
                 fail_leader(scope, cluster, recorder, fault);
                 wait_successes(recorder, None, &format!("after the leader was {}", fault.as_str()));
             }
