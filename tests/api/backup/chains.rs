@@ -81,11 +81,14 @@ fn only_missing_leaves_every_type_alone_and_a_dry_run_writes_nothing() {
     send(&node, "PUT", "/v1/buckets/b", r#"{"ttl":"1h"}"#);
     let before = node.prints(&["export", "b"]);
     summary(run(&node, &scratch, "backup --to one"));
-    let restore = |options: &str| summary(run(&node, &scratch, &format!("restore --from one {options}")));
+    // An unoptimized node computes for over a second on a batch of these counters, and shares the
+    // processor with other tests. So restoring and deleting them may take as long as the import.
+    let restore =
+        |options: &str| summary(run(&node, &scratch, &format!("restore --from one --timeout=60s {options}")));
     let kept = restore("--only-missing");
     assert_eq!([&kept["restored"], &kept["skipped_existing"], &kept["policies"]], [0, 1_114, 0]);
 
-    node.prints(&["del", "b", "--all", "--yes"]);
+    node.prints(&["del", "b", "--all", "--yes", "--timeout=60s"]);
     node.prints(&["bucket", "forget", "b"]);
     send(&node, "PUT", "/v1/kv/b/counter", "newer");
     let planned = restore("--dry-run --bucket b --prefix c");
