@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(crate) const REGIONS: [&str; 3] =
     ["--shards=8 --region=eu", "--shards=8 --region=us", "--shards=8 --region=ap"];
@@ -147,6 +147,33 @@ fn a_lock_has_one_holder_through_a_cut_and_a_minority_is_told_to_try_again() {
     cluster.heal(old).unwrap();
     cluster.wait_converged().unwrap();
     expect(&mut connections[old], r#"SELECT 16; MGET held free -> ["first", "second"]"#);
+}
+
+#[test]
+fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
+    let scratch = Scratch::new("queue-info");
+    let builder = Cluster::build(scratch.path()).regions(&["eu", "us", "ap"]).options(&["--shards=8"]);
+    let cluster = builder.redis().faults().links(0).start().unwrap();
+    cluster.wait_healthy().unwrap();
+    let mut connections = connect(&cluster);
+    repeat_until(&mut connections[0], "DBSIZE", "0");
+    let home = home(&cluster);
+    let far = (home + 1) % 3;
+    let check = |connection: &mut Connection, count: usize| {
+        let info = connection.say("INFO keyspace");
+        assert!(info.contains(&format!("db16:keys={count},")), "{count}: {info}");
+    };
+    cluster.links().change(|_, to, link| link.delay = Duration::from_millis(if to == far { 200 } else { 0 }));
+    expect(&mut connections[home], "SET first 1");
+    check(&mut connections[far], 1);
+    cluster.wait_converged().unwrap();
+    expect(&mut connections[far], "SELECT 0");
+    expect(&mut connections[home], "SET second 1");
+    check(&mut connections[far], 2);
+    cluster.wait_converged().unwrap();
+    cluster.cut_off(far).unwrap();
+    cluster.wait_alone(far).unwrap();
+    check(&mut connections[far], 2);
 }
 
 #[test]

@@ -163,10 +163,10 @@ impl Connection<'_> {
 
     /// Renews the count of the keys, if an INFO needs that.
     pub(super) fn count_keys(&self, info: &Command) -> impl Future<Output = ()> {
-        let (Session { server, service, .. }, arguments) = (&self.session, &info.words()[1..]);
+        let (Session { server, service, database, .. }, arguments) = (&self.session, &info.words()[1..]);
         async move {
             if info::wants(arguments, "Keyspace") && server.check_open().is_ok() {
-                server.keyspace.refresh(service, info::names(arguments, "keyspace")).await;
+                server.keyspace.refresh(service, info::names(arguments, "keyspace"), *database).await;
             }
         }
     }

@@ -6,12 +6,16 @@
 use crate::net::pool::Reservation;
 use crate::service::Service;
 use crate::service::jobs::WrittenShards;
-use meridian_core::base::name::DATABASES_ALL;
+use futures_util::future::join_all;
+use meridian_core::base::name::{DATABASES, DATABASES_ALL};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
 use meridian_redis::table::KEYSPACE;
 use meridian_redis::terms::Terms;
+use std::collections::BTreeSet;
+use std::mem;
+use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -25,6 +29,8 @@ const REST_TIME_MAX: Duration = Duration::from_secs(10);
 const WAIT_TIME_MAX: Duration = Duration::from_millis(250);
 /// The same for an INFO that names the section, and for the first count.
 const NAMED_WAIT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Maximum time for which a count waits for the home of a queue database, which may be cut off.
+const HOME_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The last count.
 #[derive(Default)]
@@ -39,6 +45,8 @@ struct LastCount {
     times: Option<(Instant, Instant)>,
     /// The result of the last attempt that has succeeded.
     databases: Option<Vec<DatabaseFigures>>,
+    /// The databases of the connections that have named the section since the last attempt began.
+    selected: BTreeSet<u8>,
 }
 
 /// The figures of one database.
@@ -56,8 +64,13 @@ impl Keyspace {
     }
 
     /// Counts anew if the last count is old, or if the client has named the section.
-    pub(super) async fn refresh(self: &Arc<Self>, service: &Service, is_named: bool) {
-        let asked = Instant::now();
+    pub(super) async fn refresh(self: &Arc<Self>, service: &Service, is_named: bool, database: u8) {
+        // Both this and the beginning of a count hold the lock, so a later count has the database.
+        let asked = {
+            let mut last = self.last();
+            last.selected.extend(is_named.then_some(database));
+            Instant::now()
+        };
         let is_needed = move |keyspace: &Keyspace| {
             keyspace.last().times.is_none_or(|(began, until)| if is_named { began } else { until } < asked)
         };
@@ -68,8 +81,11 @@ impl Keyspace {
         let counted = tokio::spawn(async move {
             let _alone = keyspace.counting.lock().await;
             if is_needed(&keyspace) {
-                let began = Instant::now();
-                let databases = count(&service).await;
+                let (began, selected) = {
+                    let mut last = keyspace.last();
+                    (Instant::now(), mem::take(&mut last.selected))
+                };
+                let databases = count(|name, databases| ask(&service, name, databases), &selected).await;
                 let mut last = keyspace.last();
                 last.times = Some((began, Instant::now() + REST_TIME_MAX.min(REST_FACTOR * began.elapsed())));
                 last.databases = databases.or_else(|| last.databases.take());
@@ -85,13 +101,41 @@ impl Keyspace {
     }
 }
 
-/// Asks the homes. Returns `None` if one does not answer.
-async fn count(service: &Service) -> Option<Vec<DatabaseFigures>> {
-    let unit = |database| {
-        Unit::Command(Command::of_node(database, vec![KEYSPACE.into()]).expect("the command exists"))
-    };
+/// Counts in this region, and returns `None` if one of its homes does not answer. If a client has
+/// named the section, the queue databases are then counted at their homes too, because another
+/// holder may lack the newest writes.
+async fn count<Answer: Future<Output = Option<Vec<Reply>>>>(
+    ask: impl Fn(&'static str, Range<u8>) -> Answer,
+    selected: &BTreeSet<u8>,
+) -> Option<Vec<DatabaseFigures>> {
+    let replies = ask(KEYSPACE, 0..DATABASES_ALL).await?;
+    let mut databases = replies.iter().map(figures).collect::<Option<Vec<_>>>()?;
+    // A plain INFO must not wait for another region.
+    if selected.is_empty() {
+        return Some(databases);
+    }
+    // Asking would give an unused database a home.
+    let is_used = |number: &u8| databases[usize::from(*number)].keys > 0 || selected.contains(number);
+    let used = Vec::from_iter((DATABASES..DATABASES_ALL).filter(is_used));
+    let asked = used.iter().map(|&number| timeout(HOME_TIME_MAX, ask("dbsize", number..number + 1)));
+    for (&number, answer) in used.iter().zip(join_all(asked).await) {
+        // Where no home answers, the count of this region stays.
+        if let Ok(Some(replies)) = answer
+            && let [Reply::Integer(keys)] = replies[..]
+        {
+            let figures = &mut databases[usize::from(number)];
+            (figures.keys, figures.expiring) = (keys, figures.expiring.min(keys));
+        }
+    }
+    Some(databases)
+}
+
+/// Runs a command in each of these databases. Returns `None` if an outcome is unknown.
+async fn ask(service: &Service, name: &str, databases: Range<u8>) -> Option<Vec<Reply>> {
+    let unit =
+        |database| Unit::Command(Command::of_node(database, vec![name.into()]).expect("the command exists"));
     let terms = Arc::new(Terms::unlimited(service.limits.value_bytes_max));
-    let mut job = Job { units: (0..DATABASES_ALL).map(unit).collect(), terms, shards: None };
+    let mut job = Job { units: databases.map(unit).collect(), terms, shards: None };
     let mut replies = Vec::new();
     while !job.units.is_empty() {
         replies.extend(
@@ -106,7 +150,7 @@ async fn count(service: &Service) -> Option<Vec<DatabaseFigures>> {
                 .ok()?,
         );
     }
-    replies.iter().map(figures).collect()
+    Some(replies)
 }
 
 /// Adds up a reply, which has three numbers from each home.
