@@ -156,24 +156,31 @@ fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
     let cluster = builder.redis().faults().links(0).start().unwrap();
     cluster.wait_healthy().unwrap();
     let mut connections = connect(&cluster);
+    let homes = || cluster.nodes.iter().map(|node| node.metric("meridian_queue_homes").unwrap()).sum::<u64>();
+    assert!(connections[0].say("INFO").contains("# Keyspace"));
+    assert_eq!(homes(), 0, "a plain INFO asks no home");
     repeat_until(&mut connections[0], "DBSIZE", "0");
     let home = home(&cluster);
-    let far = (home + 1) % 3;
-    let check = |connection: &mut Connection, count: usize| {
+    let (far, in_one_shard) = ((home + 1) % 3, homes());
+    assert!(in_one_shard < 16, "some databases have no home");
+    let check = |connection: &mut Connection, lines: &[&str]| {
         let info = connection.say("INFO keyspace");
-        assert!(info.contains(&format!("db16:keys={count},")), "{count}: {info}");
+        assert!(lines.iter().all(|line| info.contains(line)), "{lines:?}: {info}");
     };
     cluster.links().change(|_, to, link| link.delay = Duration::from_millis(if to == far { 200 } else { 0 }));
     expect(&mut connections[home], "SET first 1");
-    check(&mut connections[far], 1);
+    check(&mut connections[far], &["db16:keys=1,expires=0,"]);
     cluster.wait_converged().unwrap();
     expect(&mut connections[far], "SELECT 0");
-    expect(&mut connections[home], "SET second 1");
-    check(&mut connections[far], 2);
+    expect(&mut connections[home], "SET second 1 EX 3600");
+    check(&mut connections[far], &["db16:keys=2,expires=1,"]);
     cluster.wait_converged().unwrap();
+    assert_eq!(homes(), in_one_shard, "an unused shard gets no home");
     cluster.cut_off(far).unwrap();
     cluster.wait_alone(far).unwrap();
-    check(&mut connections[far], 2);
+    // This key tells a new count from the one before the cut.
+    repeat_until(&mut connections[far], "SET local 1", "OK");
+    check(&mut connections[far], &["db0:keys=1,", "db16:keys=2,expires=1,"]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 /// Maximum number of such functions. A new mechanism is a struct that owns its state.
 const METHODS_MAX: usize = 200;
 /// Maximum number of methods of `Service`, and of functions that take it. Lower it when it falls.
-const SERVICE_METHODS_MAX: usize = 286;
+const SERVICE_METHODS_MAX: usize = 285;
 
 #[test]
 fn node_has_at_most_200_methods() {

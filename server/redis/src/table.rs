@@ -419,14 +419,17 @@ const SERVER: &[Spec] = &[
 
 /// The name of the command with which a node gets the figures of a database for INFO.
 pub const KEYSPACE: &str = "keyspace";
+/// The same, but in a queue database only the home answers.
+pub const HOME_KEYSPACE: &str = "homekeyspace";
 /// The name of the command with which a node gets the last ids of streams for XREAD.
 pub(crate) const LAST_IDS: &str = "lastids";
 /// The name of an EVAL in a MULTI that has, in place of its script, the position of an earlier EVAL
 /// with the same one. Nodes know it since format 11.
 pub(crate) const EVAL_AGAIN: &str = "evalagain";
 /// The commands that only nodes send.
-pub(crate) static OF_NODES: [Spec; 3] = [
+pub(crate) static OF_NODES: [Spec; 4] = [
     command(EVAL_AGAIN, -3, Keys::Counted, Action::Script).with(Takes),
+    command(HOME_KEYSPACE, 1, Keys::Database, Action::Read(Runner(sizes::keyspace))),
     command(KEYSPACE, 1, Keys::Database, Action::Read(Runner(sizes::keyspace))),
     command(LAST_IDS, -2, Keys::All, Action::Read(Runner(streams::reads::last_ids))),
 ];

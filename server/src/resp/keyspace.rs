@@ -11,7 +11,7 @@ use meridian_core::base::name::{DATABASES, DATABASES_ALL};
 use meridian_redis::command::Command;
 use meridian_redis::job::{Job, Unit};
 use meridian_redis::reply::Reply;
-use meridian_redis::table::KEYSPACE;
+use meridian_redis::table::{HOME_KEYSPACE, KEYSPACE};
 use meridian_redis::terms::Terms;
 use std::collections::BTreeSet;
 use std::mem;
@@ -85,7 +85,7 @@ impl Keyspace {
                     let mut last = keyspace.last();
                     (Instant::now(), mem::take(&mut last.selected))
                 };
-                let databases = count(|name, databases| ask(&service, name, databases), &selected).await;
+                let databases = Count { service: &service, selected }.run().await;
                 let mut last = keyspace.last();
                 last.times = Some((began, Instant::now() + REST_TIME_MAX.min(REST_FACTOR * began.elapsed())));
                 last.databases = databases.or_else(|| last.databases.take());
@@ -101,56 +101,52 @@ impl Keyspace {
     }
 }
 
-/// Counts in this region, and returns `None` if one of its homes does not answer. If a client has
-/// named the section, the queue databases are then counted at their homes too, because another
-/// holder may lack the newest writes.
-async fn count<Answer: Future<Output = Option<Vec<Reply>>>>(
-    ask: impl Fn(&'static str, Range<u8>) -> Answer,
-    selected: &BTreeSet<u8>,
-) -> Option<Vec<DatabaseFigures>> {
-    let replies = ask(KEYSPACE, 0..DATABASES_ALL).await?;
-    let mut databases = replies.iter().map(figures).collect::<Option<Vec<_>>>()?;
-    // A plain INFO must not wait for another region.
-    if selected.is_empty() {
-        return Some(databases);
-    }
-    // Asking would give an unused database a home.
-    let is_used = |number: &u8| databases[usize::from(*number)].keys > 0 || selected.contains(number);
-    let used = Vec::from_iter((DATABASES..DATABASES_ALL).filter(is_used));
-    let asked = used.iter().map(|&number| timeout(HOME_TIME_MAX, ask("dbsize", number..number + 1)));
-    for (&number, answer) in used.iter().zip(join_all(asked).await) {
-        // Where no home answers, the count of this region stays.
-        if let Ok(Some(replies)) = answer
-            && let [Reply::Integer(keys)] = replies[..]
-        {
-            let figures = &mut databases[usize::from(number)];
-            (figures.keys, figures.expiring) = (keys, figures.expiring.min(keys));
-        }
-    }
-    Some(databases)
+/// One count of all databases.
+struct Count<'a> {
+    service: &'a Service,
+    /// See [`LastCount::selected`].
+    selected: BTreeSet<u8>,
 }
 
-/// Runs a command in each of these databases. Returns `None` if an outcome is unknown.
-async fn ask(service: &Service, name: &str, databases: Range<u8>) -> Option<Vec<Reply>> {
-    let unit =
-        |database| Unit::Command(Command::of_node(database, vec![name.into()]).expect("the command exists"));
-    let terms = Arc::new(Terms::unlimited(service.limits.value_bytes_max));
-    let mut job = Job { units: databases.map(unit).collect(), terms, shards: None };
-    let mut replies = Vec::new();
-    while !job.units.is_empty() {
-        replies.extend(
-            service
-                .run_job(
-                    &mut job,
-                    &mut WrittenShards::default(),
-                    &mut Reservation::default(),
-                    &AtomicBool::new(false),
-                )
-                .await
-                .ok()?,
-        );
+impl Count<'_> {
+    /// Counts in this region, and returns `None` if one of its homes does not answer. If a client
+    /// has named the section, the queue databases are then counted at their homes too, because
+    /// another holder may lack the newest writes.
+    async fn run(&self) -> Option<Vec<DatabaseFigures>> {
+        let mut databases = self.ask(KEYSPACE, 0..DATABASES_ALL).await?;
+        // A plain INFO must not wait for another region.
+        if self.selected.is_empty() {
+            return Some(databases);
+        }
+        // Asking would give an unused database a home.
+        let is_used =
+            |number: &u8| databases[usize::from(*number)].keys > 0 || self.selected.contains(number);
+        let used = Vec::from_iter((DATABASES..DATABASES_ALL).filter(is_used));
+        let ask = |&number: &u8| timeout(HOME_TIME_MAX, self.ask(HOME_KEYSPACE, number..number + 1));
+        for (&number, answer) in used.iter().zip(join_all(used.iter().map(ask)).await) {
+            // Where no home answers, the count of this region stays.
+            if let Ok(Some(figures)) = answer {
+                databases[usize::from(number)] = figures[0];
+            }
+        }
+        Some(databases)
     }
-    Some(replies)
+
+    /// Runs a command in each of these databases. Returns `None` if one gives no figures.
+    async fn ask(&self, name: &str, databases: Range<u8>) -> Option<Vec<DatabaseFigures>> {
+        let unit = |database| {
+            Unit::Command(Command::of_node(database, vec![name.into()]).expect("the command exists"))
+        };
+        let terms = Arc::new(Terms::unlimited(self.service.limits.value_bytes_max));
+        let mut job = Job { units: databases.map(unit).collect(), terms, shards: None };
+        let mut replies = Vec::new();
+        while !job.units.is_empty() {
+            let (written, memory) = (&mut WrittenShards::default(), &mut Reservation::default());
+            replies
+                .extend(self.service.run_job(&mut job, written, memory, &AtomicBool::new(false)).await.ok()?);
+        }
+        replies.iter().map(figures).collect()
+    }
 }
 
 /// Adds up a reply, which has three numbers from each home.
