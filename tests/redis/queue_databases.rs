@@ -164,8 +164,9 @@ fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
     let (far, in_one_shard) = ((home + 1) % 3, homes());
     assert!(in_one_shard < 16, "some databases have no home");
     let check = |connection: &mut Connection, lines: &[&str]| {
-        let info = connection.say("INFO keyspace");
+        let info = connection.ask("INFO keyspace").text();
         assert!(lines.iter().all(|line| info.contains(line)), "{lines:?}: {info}");
+        info
     };
     cluster.links().change(|_, to, link| link.delay = Duration::from_millis(if to == far { 200 } else { 0 }));
     expect(&mut connections[home], "SET first 1");
@@ -173,14 +174,20 @@ fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
     cluster.wait_converged().unwrap();
     expect(&mut connections[far], "SELECT 0");
     expect(&mut connections[home], "SET second 1 EX 3600");
-    check(&mut connections[far], &["db16:keys=2,expires=1,"]);
+    let info = check(&mut connections[far], &["db16:keys=2,expires=1,"]);
+    let mean_ms: u64 = info.trim_end().rsplit_once("avg_ttl=").unwrap().1.parse().expect(&info);
+    assert!((3_500_000..=3_600_000).contains(&mean_ms), "{info}");
+    // Beyond 1,000 keys the count is a long read, which takes another path.
+    let pairs = Vec::from_iter((0..1_500).map(|number| format!("key{number} 1")));
+    expect(&mut connections[home], &format!("MSET {}", pairs.join(" ")));
+    check(&mut connections[far], &["db16:keys=1502,expires=1,"]);
     cluster.wait_converged().unwrap();
     assert_eq!(homes(), in_one_shard, "an unused shard gets no home");
     cluster.cut_off(far).unwrap();
     cluster.wait_alone(far).unwrap();
     // This key tells a new count from the one before the cut.
     repeat_until(&mut connections[far], "SET local 1", "OK");
-    check(&mut connections[far], &["db0:keys=1,", "db16:keys=2,expires=1,"]);
+    check(&mut connections[far], &["db0:keys=1,", "db16:keys=1502,expires=1,"]);
 }
 
 #[test]

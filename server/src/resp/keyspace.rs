@@ -85,7 +85,8 @@ impl Keyspace {
                     let mut last = keyspace.last();
                     (Instant::now(), mem::take(&mut last.selected))
                 };
-                let databases = Count { service: &service, selected }.run().await;
+                let result = Count { service: &service, selected }.run().await;
+                let databases = result.inspect_err(|error| tracing::debug!(error, "cannot count keys")).ok();
                 let mut last = keyspace.last();
                 last.times = Some((began, Instant::now() + REST_TIME_MAX.min(REST_FACTOR * began.elapsed())));
                 last.databases = databases.or_else(|| last.databases.take());
@@ -109,14 +110,14 @@ struct Count<'a> {
 }
 
 impl Count<'_> {
-    /// Counts in this region, and returns `None` if one of its homes does not answer. If a client
-    /// has named the section, the queue databases are then counted at their homes too, because
-    /// another holder may lack the newest writes.
-    async fn run(&self) -> Option<Vec<DatabaseFigures>> {
+    /// Counts in this region, and fails if one of its homes does not answer. If a client has named
+    /// the section, the queue databases are then counted at their homes too, because another holder
+    /// may lack the newest writes.
+    async fn run(&self) -> Result<Vec<DatabaseFigures>, String> {
         let mut databases = self.ask(KEYSPACE, 0..DATABASES_ALL).await?;
         // A plain INFO must not wait for another region.
         if self.selected.is_empty() {
-            return Some(databases);
+            return Ok(databases);
         }
         // Asking would give an unused database a home.
         let is_used =
@@ -125,15 +126,16 @@ impl Count<'_> {
         let ask = |&number: &u8| timeout(HOME_TIME_MAX, self.ask(HOME_KEYSPACE, number..number + 1));
         for (&number, answer) in used.iter().zip(join_all(used.iter().map(ask)).await) {
             // Where no home answers, the count of this region stays.
-            if let Ok(Some(figures)) = answer {
-                databases[usize::from(number)] = figures[0];
+            match answer.unwrap_or_else(|_| Err(format!("no answer in {HOME_TIME_MAX:?}"))) {
+                Ok(figures) => databases[usize::from(number)] = figures[0],
+                Err(error) => tracing::debug!(database = number, error, "cannot count keys at the home"),
             }
         }
-        Some(databases)
+        Ok(databases)
     }
 
-    /// Runs a command in each of these databases. Returns `None` if one gives no figures.
-    async fn ask(&self, name: &str, databases: Range<u8>) -> Option<Vec<DatabaseFigures>> {
+    /// Runs a command in each of these databases. Returns the reason if one gives no figures.
+    async fn ask(&self, name: &str, databases: Range<u8>) -> Result<Vec<DatabaseFigures>, String> {
         let unit = |database| {
             Unit::Command(Command::of_node(database, vec![name.into()]).expect("the command exists"))
         };
@@ -142,10 +144,10 @@ impl Count<'_> {
         let mut replies = Vec::new();
         while !job.units.is_empty() {
             let (written, memory) = (&mut WrittenShards::default(), &mut Reservation::default());
-            replies
-                .extend(self.service.run_job(&mut job, written, memory, &AtomicBool::new(false)).await.ok()?);
+            let answer = self.service.run_job(&mut job, written, memory, &AtomicBool::new(false)).await;
+            replies.extend(answer.map_err(|error| error.problem.detail)?);
         }
-        replies.iter().map(figures).collect()
+        replies.iter().map(|reply| figures(reply).ok_or_else(|| format!("the reply is {reply:?}"))).collect()
     }
 }
 
