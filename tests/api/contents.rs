@@ -20,8 +20,8 @@ fn buckets(node: &NodeProcess) -> Vec<Value> {
     node.prints(&["ls"]).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }
 
-#[test]
-fn small_buckets_are_counted_and_large_ones_estimated_also_with_tags() {
+#[cfg_attr(not(debug_assertions), test)]
+fn heavy_small_buckets_are_counted_and_large_ones_estimated_also_with_tags() {
     let scratch = Scratch::new("contents-sizes");
     let node = NodeProcess::start(scratch.path(), &[]).expect("it starts");
     fill(&node, "large", "key", 16_000);
