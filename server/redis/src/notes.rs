@@ -221,11 +221,12 @@ pub(crate) const NOTES: &[(&str, &str)] = &[
     (
         "info",
         "`Keyspace` describes the data at the primary, so do not add it up over nodes. `keys` is exact, and \
-         beyond 10,000 keys `expires` and `avg_ttl` are estimates. `INFO keyspace` counts anew for up to 5 \
-         s, while a plain `INFO` may show a count that is a few seconds old. Only `INFO keyspace` asks \
-         the home of a queue database. It shows the count of this region if the home does not answer, or \
-         if the database is empty here and you have not selected it. A token without `monitor` sees only \
-         the databases that it may read whole.",
+         beyond 10,000 keys `expires` and `avg_ttl` are estimates. A plain `INFO` may show a count that is \
+         a few seconds old, while `INFO keyspace` waits up to 5 s for a new one. In a `MULTI`, it counts \
+         when the whole transaction has run. Only `INFO keyspace` asks the primary of a queue database. It \
+         shows the copy in your region if that primary is silent for 2 s, or if the copy is empty and you \
+         have not selected the database. A token without `monitor` sees only the databases that it may read \
+         whole.",
     ),
     (
         "slowlog latency",
