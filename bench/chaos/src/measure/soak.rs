@@ -2,19 +2,21 @@
 //! equal periods, and the last may take at most a fifth more of anything than the third.
 //!
 //! The node in `eu` runs all the time, because a restart would hide its leaks. The two others are
-//! restarted once in each period.
+//! restarted once in each period. Times that depend on the machine are judged against a [`control`].
 
+mod control;
 mod load;
 mod periods;
 mod watcher;
 
 use crate::sites::{self, Profile};
 use crate::threads::result_of;
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use load::{LOADS, SoakClient};
-use meridian_harness::{Cluster, NodeProcess, pause_until};
+use meridian_harness::{Cluster, NodeProcess, pause_until, processor_time};
 use periods::{Gauge, PERIODS, Periods};
+use std::mem;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,7 +55,7 @@ pub struct SoakReport {
 /// Runs the soak in an empty directory, and reports the number of each period that has ended.
 ///
 /// # Errors
-/// If a node does not start or stop, or ends by itself.
+/// If a node does not start or stop, or ends by itself, or a request to the control fails.
 pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Result<SoakReport> {
     let log = format!("--log-keep-bytes={}", args.seconds * LOG_BYTES_PER_S);
     let nodes = Cluster::build(directory).redis().options(&[&log, "--cache-bytes=64MiB"]);
@@ -62,12 +64,14 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
     cluster.nodes[0].command("plan/commit?placement=eu&copies=eu=1,us=1")?;
     cluster.wait_healthy()?;
     load::prepare(&cluster)?;
+    let young = cluster.prepare_node("control", &[])?;
     let hours = &(Instant::now()..Instant::now() + Duration::from_secs(args.seconds.into()));
     let mut periods = Periods::new(hours.clone());
     let urls = Vec::from_iter(cluster.nodes.iter().map(NodeProcess::url));
     let mut violations = Vec::new();
     let is_aborted = &AtomicBool::new(false);
-    thread::scope(|scope| {
+    let control = thread::scope(|scope| {
+        let control = scope.spawn(|| control::measure(young, hours, is_aborted));
         let watchers = [0, 1, 2].map(|first| {
             let urls = [&urls[first..], &urls[..first]].concat();
             scope.spawn(move || watcher::follow(&urls, hours.end, is_aborted))
@@ -94,11 +98,11 @@ pub fn measure(directory: &Path, args: &SoakArgs, report: impl FnMut(u32)) -> Re
             }
         }
         violations.extend(watchers.into_iter().filter_map(|it| Some(format!("{:#}", result_of(it).err()?))));
-        anyhow::Ok(())
+        result_of(control).context("the control has failed")
     })?;
     violations.extend(cluster.wait_healthy().err().map(|error| format!("{error:#}")));
     let short_logs = periods.short_logs();
-    let (table, grown) = periods.judge();
+    let (table, grown) = periods.judge(control);
     Ok(SoakReport { table, grown, short_logs, violations })
 }
 
@@ -111,6 +115,8 @@ fn operate(
     mut report: impl FnMut(u32),
 ) -> Result<Vec<(usize, Range<Instant>)>> {
     let mut outages = Vec::new();
+    let eu = cluster.nodes[0].process()?.id();
+    let mut worked = processor_time(eu)?;
     for sample in 0..PERIODS * SAMPLES {
         let due = hours.start + (hours.end - hours.start) * (2 * sample + 1) / (2 * PERIODS * SAMPLES);
         pause_until(due);
@@ -118,6 +124,8 @@ fn operate(
             Gauge::ALL.iter().try_for_each(|gauge| periods.add_gauge(gauge, node, due))?;
             periods.add_cut_deltas(node.name(), node.metric("meridian_log_cut_deltas_total")?, due);
         }
+        let before = mem::replace(&mut worked, processor_time(eu)?);
+        periods.add_work(worked - before, due);
         if let Some(turn) = RESTARTS.iter().position(|it| *it == sample % SAMPLES) {
             let (node, began) = (&mut cluster.nodes[1 + turn], Instant::now());
             let status = if turn == 0 { node.terminate() } else { node.kill() }?;

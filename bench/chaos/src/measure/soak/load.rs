@@ -113,12 +113,17 @@ pub(super) const LOADS: [SoakLoad; 5] = [
 
 /// Creates the stock and the consumer group.
 pub(super) fn prepare(cluster: &Cluster) -> Result<()> {
-    cluster.request(0, "POST", "/v1/kv/soak/stock?type=bounded", r#"{"op":"increment","by":10000000}"#)?;
+    create_stock(&cluster.nodes[0])?;
     let mut client = SoakClient::new(&LOADS[2], &cluster.nodes[0]);
     eventually(|| {
         client.send("DEL events").and_then(|()| client.send("XGROUP CREATE events workers $ MKSTREAM"))
     })?;
     cluster.wait_converged().map(drop)
+}
+
+pub(super) fn create_stock(node: &NodeProcess) -> Result<()> {
+    let fill = r#"POST /v1/kv/soak/stock?type=bounded {"op":"increment","by":10000000}"#;
+    SoakClient::new(&LOADS[0], node).send(fill)
 }
 
 pub(super) struct SoakClient {

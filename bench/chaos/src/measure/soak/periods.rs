@@ -3,10 +3,11 @@
 use crate::figures::percentile_ms;
 use anyhow::{Context as _, Result};
 use meridian_harness::NodeProcess;
+use std::array;
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(super) const PERIODS: u32 = 6;
 /// The period with which the last is compared. Caches and logs are full by then.
@@ -21,13 +22,22 @@ pub(super) struct Gauge {
 }
 
 type Samples = [Vec<u64>; PERIODS as usize];
+type Figures = [f64; PERIODS as usize];
+
+/// The figures that depend on the speed of the machine.
+#[derive(Default)]
+pub(super) struct Times {
+    /// The times of each load's requests, in µs.
+    latencies: BTreeMap<&'static str, Samples>,
+    /// The processor time of one node.
+    work: [Duration; PERIODS as usize],
+}
 
 pub(super) struct Periods {
     hours: Range<Instant>,
     /// The unit and the values of each gauge at each node.
     gauges: BTreeMap<String, (f64, Samples)>,
-    /// The times of each load's requests, in µs.
-    latencies: BTreeMap<&'static str, Samples>,
+    times: Times,
     /// For each node, true if it has cut its log before the period [`SETTLED`].
     full_logs: BTreeMap<String, bool>,
 }
@@ -56,9 +66,29 @@ fn disk_bytes(node: &NodeProcess) -> Result<u64> {
         .sum())
 }
 
+impl Times {
+    pub(super) fn add_latency(&mut self, load: &'static str, period: usize, time: &Range<Instant>) {
+        self.latencies.entry(load).or_default()[period].push((time.end - time.start).as_micros() as u64);
+    }
+
+    pub(super) fn add_work(&mut self, period: usize, work: Duration) {
+        self.work[period] += work;
+    }
+
+    fn rows(self) -> impl Iterator<Item = (String, Figures)> {
+        let percentiles = self.latencies.into_iter().flat_map(|(name, mut all)| {
+            [50, 99].map(|percent| {
+                let figures = all.each_mut().map(|times| percentile_ms(times, percent).unwrap_or(f64::NAN));
+                (format!("p{percent}, ms: {name}"), figures)
+            })
+        });
+        percentiles.chain([("processor, s".into(), self.work.map(|work| work.as_secs_f64()))])
+    }
+}
+
 impl Periods {
     pub(super) fn new(hours: Range<Instant>) -> Periods {
-        Periods { hours, gauges: BTreeMap::new(), latencies: BTreeMap::new(), full_logs: BTreeMap::new() }
+        Periods { hours, gauges: BTreeMap::new(), times: Times::default(), full_logs: BTreeMap::new() }
     }
 
     pub(super) fn add_gauge(&mut self, gauge: &Gauge, node: &NodeProcess, time: Instant) -> Result<()> {
@@ -69,8 +99,12 @@ impl Periods {
     }
 
     pub(super) fn add_latency(&mut self, load: &'static str, time: &Range<Instant>) {
-        let period = self.period_of(time.start);
-        self.latencies.entry(load).or_default()[period].push((time.end - time.start).as_micros() as u64);
+        self.times.add_latency(load, self.period_of(time.start), time);
+    }
+
+    /// Adds processor time of the node that never restarts.
+    pub(super) fn add_work(&mut self, work: Duration, time: Instant) {
+        self.times.add_work(self.period_of(time), work);
     }
 
     /// Notes the number of deltas that a node has cut from its log since its start.
@@ -84,25 +118,29 @@ impl Periods {
         self.full_logs.iter().filter(|(_, is_full)| !**is_full).map(|(node, _)| node.clone()).collect()
     }
 
-    /// Returns the table, and the rows that have grown too much or lack a figure.
-    pub(super) fn judge(self) -> (String, Vec<String>) {
+    /// Returns the table, and the rows that have grown too much or lack a figure. Where the control
+    /// has the same row, the growth is that of the ratio to it.
+    pub(super) fn judge(self, control: Times) -> (String, Vec<String>) {
         let mean = |values: Vec<u64>| values.iter().sum::<u64>() as f64 / values.len() as f64;
         let means = self.gauges.into_iter().map(|(name, (unit, all))| (name, all.map(|it| mean(it) / unit)));
-        let percentiles = self.latencies.into_iter().flat_map(|(name, mut all)| {
-            [50, 99].map(|percent| {
-                let figures = all.each_mut().map(|times| percentile_ms(times, percent).unwrap_or(f64::NAN));
-                (format!("p{percent}, ms: {name}"), figures)
-            })
-        });
+        let control = BTreeMap::from_iter(control.rows());
         let mut table =
             "| period | 1 | 2 | 3 | 4 | 5 | 6 | 6 ÷ 3 |\n|---|---:|---:|---:|---:|---:|---:|---:|\n"
                 .to_owned();
-        let mut grown = Vec::new();
-        for (name, figures) in means.chain(percentiles) {
+        let mut add_row = |name: &str, figures: Figures| {
             let growth = figures[PERIODS as usize - 1] / figures[SETTLED];
             table +=
-                &format!("| {name} | {} | {growth:.2} |\n", figures.map(|it| format!("{it:.1}")).join(" | "));
-            grown.extend((growth.is_nan() || growth > GROWTH_MAX).then_some(name));
+                &format!("| {name} | {} | {growth:.2} |\n", figures.map(|it| format!("{it:.2}")).join(" | "));
+            growth
+        };
+        let mut grown = Vec::new();
+        for (name, figures) in means.chain(self.times.rows()) {
+            let mut growth = add_row(&name, figures);
+            if let Some(young) = control.get(&name) {
+                add_row("… of the control", *young);
+                growth = add_row("… ÷ control", array::from_fn(|at| figures[at] / young[at]));
+            }
+            grown.extend((!growth.is_finite() || growth > GROWTH_MAX).then_some(name));
         }
         (table, grown)
     }
@@ -116,7 +154,22 @@ impl Periods {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
+
+    /// Returns times with one request of each load, and the work, in the two periods that count.
+    fn times(loads: &[(&'static str, [u64; 2])], work_ms: [u64; 2]) -> Times {
+        let (mut times, sent) = (Times::default(), Instant::now());
+        for (at, period) in [SETTLED, PERIODS as usize - 1].into_iter().enumerate() {
+            for (load, ms) in loads {
+                times.add_latency(load, period, &(sent..sent + Duration::from_millis(ms[at])));
+            }
+            times.add_work(period, Duration::from_millis(work_ms[at]));
+        }
+        times
+    }
+
+    fn grown(times: Times, control: Times) -> Vec<String> {
+        Periods { times, ..Periods::new(Instant::now()..Instant::now()) }.judge(control).1
+    }
 
     #[test]
     fn a_load_fails_if_it_slows_down_by_more_than_a_fifth_or_stops() {
@@ -132,11 +185,28 @@ mod tests {
         ] {
             let sent = began + Duration::from_secs(second);
             periods.add_latency(load, &(sent..sent + Duration::from_millis(ms)));
+            periods.add_work(Duration::from_millis(ms), sent);
         }
         assert_eq!(
-            periods.judge().1,
+            periods.judge(times(&[], [1, 1])).1,
             ["p50, ms: slower", "p99, ms: slower", "p50, ms: stopped", "p99, ms: stopped"]
         );
+    }
+
+    #[test]
+    fn a_slower_machine_fails_no_load_and_a_faster_one_hides_no_growth() {
+        let control = |last| times(&[("near", [10, last])], [10, last]);
+        let cluster = |last| times(&[("near", [100, last])], [100, last]);
+        let all = ["p50, ms: near", "p99, ms: near", "processor, s"];
+        assert_eq!(grown(cluster(238), control(20)), [""; 0]);
+        assert_eq!(grown(cluster(242), control(20)), all);
+        assert_eq!(grown(cluster(61), control(5)), all);
+    }
+
+    #[test]
+    fn a_node_that_slows_the_control_down_fails_by_its_processor_time() {
+        let [cluster, control] = [[100, 150], [100, 100]].map(|work| times(&[("near", [10, 15])], work));
+        assert_eq!(grown(cluster, control), ["processor, s"]);
     }
 
     #[test]
