@@ -197,8 +197,8 @@ fn clients_are_listed_with_their_state_and_a_token_sees_only_its_own() {
     assert!(!app.say("INFO keyspace").contains("db0"), "the token does not read all of the database");
     expect(operator, "GET -> -ERR…");
     assert!(operator.say("INFO commandstats").contains("rejected_calls=1"));
-    let replies = operator.pipeline(&["MULTI", "SET new 1", "INFO keyspace", "EXEC"]).unwrap();
-    assert!(replies[3].to_string().contains("db3:keys=1,"), "{}", replies[3]);
+    let replies = operator.pipeline(&["MULTI", "SET new 1", "INFO keyspace", "SET later 1", "EXEC"]).unwrap();
+    assert!(replies[4].to_string().contains("db3:keys=2,"), "{}", replies[4]);
 
     let waiting_bytes = |operator: &mut Connection| -> u64 {
         let line = operator.ask("CLIENT LIST TYPE pubsub").text();

@@ -152,8 +152,9 @@ fn a_lock_has_one_holder_through_a_cut_and_a_minority_is_told_to_try_again() {
 #[test]
 fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
     let scratch = Scratch::new("queue-info");
-    let builder = Cluster::build(scratch.path()).regions(&["eu", "us", "ap"]).options(&["--shards=8"]);
-    let cluster = builder.redis().faults().links(0).start().unwrap();
+    let builder = Cluster::build(scratch.path()).regions(&["eu", "us", "ap"]);
+    let options = ["--shards=8", "--log=info,meridian_server::resp=debug"];
+    let cluster = builder.options(&options).redis().faults().links(0).start().unwrap();
     cluster.wait_healthy().unwrap();
     let mut connections = connect(&cluster);
     let homes = || cluster.nodes.iter().map(|node| node.metric("meridian_queue_homes").unwrap()).sum::<u64>();
@@ -183,11 +184,15 @@ fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
     check(&mut connections[far], &["db16:keys=1502,expires=1,"]);
     cluster.wait_converged().unwrap();
     assert_eq!(homes(), in_one_shard, "an unused shard gets no home");
+    // On a slow machine the region has the writes in time, so only the log tells who has counted.
+    let (node, no_count) = (&cluster.nodes[far], "cannot count keys at the home");
+    assert!(!node.log().contains(no_count), "{}", node.log());
     cluster.cut_off(far).unwrap();
     cluster.wait_alone(far).unwrap();
     // This key tells a new count from the one before the cut.
     repeat_until(&mut connections[far], "SET local 1", "OK");
     check(&mut connections[far], &["db0:keys=1,", "db16:keys=1502,expires=1,"]);
+    node.wait_for_log(no_count);
 }
 
 #[test]
