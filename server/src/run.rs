@@ -279,6 +279,9 @@ fn finish(
             data_dir.mark_damaged(&found).context("cannot write the file DAMAGED")?;
         }
         if reason != StopReason::Signal {
+            if let Err(error) = closed {
+                tracing::error!("{error:#}");
+            }
             tracing::warn!("restarting without the damaged database");
             return Ok(true);
         }

@@ -166,16 +166,42 @@ fn a_flipped_bit_in_a_table_is_repaired_while_clients_read() {
 #[test]
 fn a_cluster_is_not_healthy_while_a_damaged_node_waits_to_restart() {
     let scratch = Scratch::new("damage-status");
-    let (mut cluster, content) = with_damaged_heads(&scratch);
-    cluster.nodes[N3].restart().unwrap();
+    let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
+    let content = write_content(&cluster);
+    let node = &mut cluster.nodes[N3];
+    // RocksDB rewrites a new table once, after a later write. If that met the damage, writes would
+    // fail, and the node would restart without waiting for requests.
+    node.terminate().unwrap();
+    let new = tables(node, "head").remove(0);
+    node.restart().unwrap();
+    let is_rewritten = || node.request("PUT", "/v1/kv/other/key", &[], b"1").is_ok() && !new.exists();
+    wait_until(is_rewritten, || node.log());
+    node.terminate().unwrap();
+    flip(&tables(node, "head")[0]);
+    node.restart().unwrap();
     let node = &cluster.nodes[N3];
     let open = node.begin_put().unwrap();
     assert!(!lists_all(node, &content));
     let problem = "n3 answers no requests for keys: it is restarting: read its log";
     let status = cluster.nodes[0].wait_status(|status| status["problems"].to_string().contains(problem));
-    assert_eq!(status.unwrap()["healthy"], false);
+    assert_eq!(status.unwrap_or_else(|error| panic!("{error:#}\n{}", node.log()))["healthy"], false);
     drop(open);
     read_until_repaired(node, &content);
+}
+
+#[test]
+fn a_node_logs_why_its_writes_fail_before_it_restarts() {
+    let scratch = Scratch::new("damage-reason");
+    let (mut cluster, _) = with_damaged_heads(&scratch);
+    cluster.nodes[N3].spawn().unwrap();
+    let (node, restarts) = (&cluster.nodes[N3], "restarting without the damaged database");
+    let has_failed = || {
+        let _may_be_refused = node.request("PUT", "/v1/kv/other/key", &[], b"1");
+        node.log().contains(restarts)
+    };
+    wait_until(has_failed, || node.log());
+    let log = node.log();
+    assert!(log.split_once(restarts).unwrap().0.contains("block checksum mismatch"), "{log}");
 }
 
 #[test]
