@@ -2,7 +2,7 @@
 //! equal periods, and the last may take at most a fifth more of anything than the third.
 //!
 //! The node in `eu` runs all the time, because a restart would hide its leaks. The two others are
-//! restarted once in each period. A [`control`] tells the speed of the machine.
+//! restarted once in each period. A control node tells the speed of the machine.
 
 mod control;
 mod load;
