@@ -46,6 +46,8 @@ impl LogEpoch {
     /// Divides the key of a log row into its epoch and the name of its delta.
     pub fn split(row: &[u8]) -> (LogEpoch, &[u8]) {
         match row {
+            // `NONE` is written without the mark. Otherwise a delta would have two keys.
+            [EPOCH_MARK, 0, 0, 0, 0, ..] => (LogEpoch::NONE, row),
             [EPOCH_MARK, a, b, c, d, name @ ..] => (LogEpoch(u32::from_be_bytes([*a, *b, *c, *d])), name),
             name => (LogEpoch::NONE, name),
         }
@@ -177,4 +179,20 @@ pub(super) fn origin_prefix(row: &[u8]) -> &[u8] {
 
 fn index_key(name: &[u8]) -> Vec<u8> {
     [&[keys::META_SEGMENT], name].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn the_parts_of_any_key_give_that_key(
+            row in proptest::collection::vec(proptest::sample::select(&[0, 0, 0, 1, EPOCH_MARK][..]), 0..24),
+        ) {
+            let (epoch, name) = LogEpoch::split(&row);
+            prop_assert_eq!(&epoch.row(name), &row);
+        }
+    }
 }
