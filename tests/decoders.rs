@@ -232,6 +232,22 @@ fn every_decoder_has_a_target() {
     }
 }
 
+/// After a target is renamed, nothing would run the inputs under its old name.
+#[test]
+fn every_input_that_was_found_has_a_target() {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    // The targets of the server and its command line cannot be linked here.
+    let shell = rust_files(&tests.join("../server"));
+    let shell = shell.iter().filter(|path| path.to_string_lossy().ends_with("decoders.rs"));
+    let shell: String = shell.map(|path| read(path)).collect();
+    let linked = [decoders::all(), commands::TARGETS.into()].concat();
+    for folder in fs::read_dir(tests.join("fuzz/found")).unwrap() {
+        let name = folder.unwrap().file_name().into_string().unwrap();
+        let is_linked = linked.iter().any(|target| target.name == name);
+        assert!(is_linked || shell.contains(&format!("\"{name}\", ")), "unknown target {name}");
+    }
+}
+
 /// Checks that the samples contain every kind from 0 to `count`. `number` is an exhaustive match,
 /// so a new variant needs a sample.
 fn check_all<T>(samples: &[T], number: impl Fn(&T) -> usize, count: usize) {
