@@ -262,6 +262,31 @@ mod tests {
         }
     }
 
+    /// Only Luau's inliner reads the index, so no result of a script would show a wrong one.
+    #[test]
+    fn a_feedback_slot_moves_with_its_call() {
+        const CALL_WITH_FEEDBACK: u8 = 87;
+        let text = "return function(f, a) a = a * a + a f(a) end";
+        let checked = add(&Compiler::new().set_optimization_level(0).compile(text).unwrap()).unwrap();
+        let read_inner_function = |mut reader: Copier| {
+            // The versions, the strings, the types, the number of functions, and the first's size.
+            reader.take(2)?;
+            reader.each(Copier::string)?;
+            reader.take(3)?;
+            reader.take(5).and_then(|_| reader.string())?;
+            let count = reader.number()?;
+            let code = reader.take_words(count)?;
+            // It has no constants, no inner functions, and no name.
+            reader.take(5)?;
+            reader.take_lines(count)?;
+            Some((code, reader.take(4)?.to_vec()))
+        };
+        let (code, slots) = read_inner_function(Copier { rest: &checked, out: Vec::new() }).unwrap();
+        let call = code.iter().position(|word| *word as u8 == CALL_WITH_FEEDBACK).unwrap();
+        assert_eq!(code[..call].iter().filter(|word| **word == CHECK).count(), 2);
+        assert_eq!(slots, [0, 1, 0, call as u8], "no names, and one slot of a call");
+    }
+
     #[test]
     fn long_jumps_are_kept_or_refused() {
         compare(&format!(
