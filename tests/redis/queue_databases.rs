@@ -193,6 +193,7 @@ fn info_keyspace_has_writes_that_the_region_lacks_and_answers_without_a_home() {
     repeat_until(&mut connections[far], "SET local 1", "OK");
     check(&mut connections[far], &["db0:keys=1,", "db16:keys=1502,expires=1,"]);
     node.wait_for_log(no_count);
+    assert!(node.log().contains("no answer in 2s"), "{}", node.log());
 }
 
 #[test]
