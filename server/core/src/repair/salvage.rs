@@ -234,7 +234,10 @@ fn epochs(disk: &dyn Read) -> BTreeSet<LogEpoch> {
         }
         match first {
             Ok(None) => break,
-            Ok(Some(row)) => {
+            Ok(Some(mut row)) => {
+                // A damaged key may end within its epoch. It lies just before the epoch that zeros
+                // complete, and every scan from an earlier one would find it again.
+                row.extend([0; size_of::<LogEpoch>()]);
                 last = LogEpoch::split(&row).0.max(last.after(1));
                 unreadable = 0;
                 epochs.insert(last);

@@ -136,6 +136,23 @@ fn damage_is_read_on_behind_and_counted() {
 }
 
 #[test]
+fn a_key_that_ends_within_its_epoch_costs_one_step_and_hides_no_delta() {
+    let mut disk = disk_with(&[], &[]);
+    let mut batch = Batch::default();
+    let mut tally = Tally::new(Seed(0), CountProgress::All, None);
+    for (seq, epoch) in [(1, 7), (2, 0x100), (3, 0x101)] {
+        rows::put_delta(&mut batch, &mut tally, SHARD, LogEpoch(epoch), &delta(1, seq, &[]));
+    }
+    for row in [&[0xff, 0, 0, 1][..], &[0xff, 0, 1], &[0xff, 0xff]] {
+        batch.put(Space::Log, row.to_vec(), Vec::new());
+    }
+    disk.disk.write(&batch).unwrap();
+    let (survey, given, _) = salvage(&disk, &[]);
+    assert_eq!(given, [(1, 1), (1, 2), (1, 3)]);
+    assert_eq!(survey.epochs, [0, 7, 0x100, 0x101, 0x1_0000, 0xff00_0000].map(LogEpoch).into());
+}
+
+#[test]
 fn deltas_are_found_in_their_epochs_without_the_index() {
     let mut disk = disk_with(&[delta(1, 1, &[]), delta(1, 2, &[])], &[(position(1, 6), position(1, 6))]);
     let mut batch = Batch::default();
