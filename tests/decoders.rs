@@ -126,7 +126,7 @@ const TYPES: [(&str, &str); 91] = [
 ];
 
 /// For each kind of row, the constant in the row's key and the target.
-const KINDS_OF_ROWS: [(&str, &str); 47] = [
+const KINDS_OF_ROWS: [(&str, &str); 48] = [
     ("DOUBLE_KIND", "row-double"),
     ("ENTRY_KIND", "row-ranked"),
     ("FIELD_DOUBLE_KIND", "row-field-double"),
@@ -145,6 +145,7 @@ const KINDS_OF_ROWS: [(&str, &str); 47] = [
     ("META_SETTLED", "row-settled"),
     ("META_VOTE", "row-vote"),
     ("META_OPEN_EPOCH", "row-open-epoch"),
+    ("META_TIME", "row-time"),
     ("META_SEGMENT", "row-segment"),
     ("META_RESIDENCE", "row-residence"),
     ("SKETCH_KIND", "row-ranked"),

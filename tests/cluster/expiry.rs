@@ -288,6 +288,29 @@ fn keys_expire_without_an_agreed_time() {
 }
 
 #[test]
+fn a_node_that_starts_alone_with_a_clock_that_is_behind_ends_no_login() {
+    let scratch = Scratch::new("expiry-behind");
+    // Without this option, the clock of a node is two days behind those of the others.
+    let ahead = ["--fault-clock-ahead=2d"];
+    let mut cluster = Cluster::build(scratch.path()).nodes(3).options(&ahead).faults().start().unwrap();
+    cluster.wait_healthy().unwrap();
+    send(&cluster.nodes[0], "PUT", "/v1/kv/logins/old?ttl=1h&consistency=all", "ada");
+    for node in &mut cluster.nodes {
+        node.kill().unwrap();
+    }
+    let node = &mut cluster.nodes[AWAY];
+    node.remove_option("--fault-clock-ahead");
+    node.restart().unwrap();
+    send(node, "POST", "/v1/kv/logins/old", r#"{"op":"expire","ttl":"1h"}"#);
+    send(node, "PUT", "/v1/kv/logins/new?ttl=1h", "bob");
+    cluster.nodes[..AWAY].iter_mut().for_each(|node| node.restart().unwrap());
+    for (key, name) in [("old", "ada"), ("new", "bob")] {
+        let target = format!("/v1/kv/logins/{key}?consistency=all&timeout=20s");
+        assert_eq!(send(&cluster.nodes[0], "GET", &target, "").text(), name);
+    }
+}
+
+#[test]
 fn a_removed_node_keeps_its_increment_of_a_counter_that_was_deleted_meanwhile() {
     let scratch = Scratch::new("expiry-removed");
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();

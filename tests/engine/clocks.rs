@@ -174,6 +174,56 @@ fn a_wrong_clock_does_not_win_against_later_writes() {
 }
 
 #[test]
+fn a_node_that_starts_alone_with_a_clock_that_is_behind_goes_on_from_the_last_confirmed_time() {
+    let lab = &mut cluster(3);
+    set_clocks(lab, RIGHT_MS);
+    let lifetime = Lifetime::Ttl(Ttl::from_ms(60_000).expect("it is valid"));
+    let login = |name| Operation::Write(WriteRequest { lifetime, ..WriteRequest::of(put(name)) });
+    pass(lab, 70_000, &[]);
+    lab.written(0, "old", login("ada"));
+    pass(lab, 1_000, &[]);
+    cut_off(lab, 2);
+    lab.write(0, "name", put("earlier"));
+    lab.set_ahead(2, RIGHT_MS - 30 * DAY_MS);
+    // The second start finds the same time: an unconfirmed one does not replace it.
+    for _ in 0..2 {
+        restart_alone(lab, 2);
+        pass(lab, 15_000, &[2]);
+    }
+    lab.written(2, "old", login("ada"));
+    lab.written(2, "new", login("bob"));
+    lab.write(2, "name", put("later"));
+    assert_eq!(send(lab, 2, new_key(lab)), Ok(false));
+    (0..2).for_each(|peer| lab.reconnect(2, peer));
+    pass(lab, 5_000, &[]);
+    lab.reads("old", ["ada"; 3]);
+    lab.reads("new", ["bob"; 3]);
+    lab.reads("name", ["later"; 3]);
+}
+
+#[test]
+fn a_stored_time_in_the_future_falls_with_the_clocks() {
+    // The node stays in its cluster, or is left as the only one.
+    for removed in [0..0, 1..3] {
+        let lab = &mut cluster(3);
+        set_clocks(lab, WRONG_MS);
+        let is_stored = |lab: &Lab| lab.rows(0, Space::Meta).iter().any(|(row, _)| *row == [0x1c]);
+        assert!(is_stored(lab));
+        for at in removed.clone() {
+            remove(lab, at);
+            cut_off(lab, at);
+        }
+        let away: Vec<_> = removed.collect();
+        (0..3).for_each(|at| lab.set_ahead(at, RIGHT_MS));
+        pass(lab, 3_000, &away);
+        assert_eq!(is_stored(lab), away.is_empty());
+        restart_alone(lab, 0);
+        pass(lab, 1_000, &[0, 1, 2]);
+        assert_eq!(send(lab, 0, new_key(lab)), Ok(false));
+    }
+}
+
+#[test]
 fn a_stamp_in_the_future_does_not_put_off_an_erasure() {
     let lab = &mut cluster_with(1, Config { erase_step_ms: Some(5_000), ..config() });
     set_clocks(lab, WRONG_MS);

@@ -23,7 +23,7 @@ struct RowKind {
     seeds: fn() -> Vec<Vec<u8>>,
 }
 
-const KINDS: [RowKind; 35] = [
+const KINDS: [RowKind; 36] = [
     RowKind { space: Space::Head, begins: b"", seeds: heads },
     RowKind { space: Space::Cell, begins: PART[0], seeds: || with_names(&[&slot_name()], slot_bodies()) },
     RowKind { space: Space::Cell, begins: PART[1], seeds: || with_names(&[b"m"], member_bodies()) },
@@ -83,12 +83,13 @@ const KINDS: [RowKind; 35] = [
     },
     RowKind { space: Space::Meta, begins: b"\x1a", seeds: || with_names(&[b""], vec![numbers(&[300])]) },
     RowKind { space: Space::Meta, begins: b"\x1b", seeds: || with_names(&[&[7; 22]], vec![Vec::new()]) },
+    RowKind { space: Space::Meta, begins: b"\x1c", seeds: || with_names(&[b""], vec![numbers(&[300])]) },
 ];
 
 /// Memory for a row, which is written to a disk, read and written again.
 const MEMORY: u64 = 4 * FOOTPRINT_PER_BYTE_MAX as u64;
 
-pub(super) const TARGETS: [Target; 38] = [
+pub(super) const TARGETS: [Target; 39] = [
     target("row-head", check::<0>, seeds::<0>),
     target("row-slot", check::<1>, seeds::<1>),
     target("row-member", check::<2>, seeds::<2>),
@@ -124,6 +125,7 @@ pub(super) const TARGETS: [Target; 38] = [
     target("row-residence", check::<32>, seeds::<32>),
     target("row-open-epoch", check::<33>, seeds::<33>),
     target("row-segment", check::<34>, seeds::<34>),
+    target("row-time", check::<35>, seeds::<35>),
     target("row-any", any, any_seeds),
     target("row-raw", raw, raw_seeds),
     target("row-canonical", canonical, canonical_seeds),
@@ -164,6 +166,7 @@ pub fn targets_of(space: Space) -> &'static [&'static str] {
             "row-residence",
             "row-open-epoch",
             "row-segment",
+            "row-time",
             "row-coordinator",
             "row-expiry",
             "row-key-floor",

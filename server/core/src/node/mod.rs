@@ -198,7 +198,7 @@ impl Node {
             applied_written,
             membership,
             strong,
-            cluster_clock: ClusterClock::new(planted),
+            cluster_clock: ClusterClock::new(rows::get_time(disk)?, planted),
             default_ttls: DefaultTtls::default(),
             key_window,
             versions,

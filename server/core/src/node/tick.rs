@@ -12,6 +12,7 @@ impl Node {
         // A wrong clock may have left times in the future.
         if self.agreed_time(now).is_some() {
             self.clock.correct(self.cluster_clock.wall_ms(now), WRONG_MS);
+            self.cluster_clock.store(now, self.versions.own(), &mut self.turn.batch);
             self.key_window.correct(now, time, &mut self.turn);
             let wrong_ms = self.key_window.latest_ms(time) + WRONG_MS;
             self.strong.iter_mut().for_each(|strong| strong.correct_cut(time, wrong_ms));

@@ -5,7 +5,9 @@
 //!   the time on between reports, and while no majority agrees.
 //! - The cluster time does not go back by less than [`AGREEMENT_MS`], so that an expired key does
 //!   not appear again.
-//! - Until a majority has agreed, a node follows its own clock.
+//! - Until a majority has agreed, a node follows its own clock, but not to before the last
+//!   confirmed time on its disk. A machine can start with a clock that is far behind, and each key
+//!   that it gave a time to live would have expired already for the other nodes.
 //! - The time is *confirmed* if that majority has more than one clock. Only then may it raise a
 //!   stored limit, or overrule the node's own wall clock.
 
@@ -13,13 +15,19 @@ use super::membership::Membership;
 use crate::base::expiry::{ClusterTime, WRONG_MS};
 use crate::base::id::NodeId;
 use crate::base::planted::{Bug, Planted};
+use crate::base::version::Version;
 use crate::node::{Node, Now, Role};
+use crate::store::rows;
+use crate::store::storage::Batch;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// Maximum difference between clocks that agree, in milliseconds. Only clocks that agree decide
 /// when keys expire.
 pub(crate) const AGREEMENT_MS: i64 = 2_000;
+
+/// Time after which the confirmed time is stored again, in milliseconds.
+const STORE_MS: u64 = 10_000;
 
 /// The clocks of the members, and the time on which they agree.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +40,10 @@ pub(crate) struct ClusterClock {
     source: Option<TimeSource>,
     /// Monotonic time at which the cluster time last jumped or changed its source, in milliseconds.
     steady_since_ms: u64,
+    /// The confirmed time that the disk has.
+    stored: Option<ClusterTime>,
+    /// Lead of the time that the disk had at the start, in milliseconds, until a time is agreed.
+    resumed_lead_ms: Option<i64>,
     planted: Planted,
 }
 
@@ -40,15 +52,15 @@ pub(crate) struct ClusterClock {
 enum TimeSource {
     /// The clock of the only data node, or its own because it knows no other node.
     Single,
-    /// Its own, because no majority has agreed yet.
+    /// Its own, or the stored time if that is later, because no majority has agreed yet.
     Own,
     /// Those of a majority of several data nodes.
     Majority,
 }
 
 impl ClusterClock {
-    pub(crate) fn new(planted: Planted) -> ClusterClock {
-        ClusterClock { planted, ..ClusterClock::default() }
+    pub(crate) fn new(stored: Option<ClusterTime>, planted: Planted) -> ClusterClock {
+        ClusterClock { stored, planted, ..ClusterClock::default() }
     }
 
     /// Returns the time by which this node reads and writes.
@@ -76,11 +88,28 @@ impl ClusterClock {
         self.source == Some(TimeSource::Single) && now.mono_ms.saturating_sub(self.steady_since_ms) < span_ms
     }
 
-    /// Returns the time for stamps: the wall time, or the confirmed time if that clock is wrong.
+    /// Returns the time for stamps: the wall time, or the cluster time if that clock is wrong.
     pub(crate) fn wall_ms(&self, now: Now) -> u64 {
-        match self.confirmed_time(now) {
-            Some(time) if time.0.abs_diff(now.wall_ms) > WRONG_MS => time.0,
-            _ => now.wall_ms,
+        let time = self.time(now);
+        // The clock of a single data node proves no other clock wrong.
+        let is_wrong = self.source != Some(TimeSource::Single) && time.0.abs_diff(now.wall_ms) > WRONG_MS;
+        if is_wrong { time.0 } else { now.wall_ms }
+    }
+
+    /// Stores the confirmed time for the next start, when that is due. A single data node deletes
+    /// it, because nothing would correct it.
+    pub(crate) fn store(&mut self, now: Now, version: Version, batch: &mut Batch) {
+        assert!(self.agreed_time(now).is_some(), "the stored time is replaced without an agreed one");
+        // The previous release does not know the row.
+        let time = self.confirmed_time(now).filter(|_| version.has_format(11));
+        let is_due = match (time, self.stored) {
+            (Some(time), Some(stored)) => time.0.abs_diff(stored.0) >= STORE_MS,
+            _ => time != self.stored,
+        };
+        if is_due {
+            self.stored = time;
+            rows::put_time(batch, time);
+            batch.keep();
         }
     }
 
@@ -111,7 +140,13 @@ impl ClusterClock {
     /// Updates the cluster time.
     pub(crate) fn agree(&mut self, now: Now, membership: &Membership) {
         let (source, lead_ms) = (self.source, self.lead_ms);
+        if source.is_none() {
+            self.resumed_lead_ms = self.stored.map(|time| lead(now, time.0));
+        }
         self.follow_most(now, membership);
+        if self.source != Some(TimeSource::Own) {
+            self.resumed_lead_ms = None;
+        }
         if self.source != source || self.lead_ms.abs_diff(lead_ms) > WRONG_MS {
             self.steady_since_ms = now.mono_ms;
         }
@@ -136,7 +171,7 @@ impl ClusterClock {
             Some((lead_ms, 1)) => self.follow(TimeSource::Single, lead_ms),
             Some((lead_ms, _)) => self.follow(TimeSource::Majority, lead_ms),
             None if self.source == Some(TimeSource::Majority) => {}
-            None => self.follow(TimeSource::Own, own),
+            None => self.follow(TimeSource::Own, own.max(self.resumed_lead_ms.unwrap_or(own))),
         }
     }
 

@@ -77,6 +77,7 @@ pub(super) const META_RESIDENCE: u8 = 24;
 pub(super) const META_VOTE: u8 = 25;
 pub(super) const META_OPEN_EPOCH: u8 = 26;
 pub(super) const META_SEGMENT: u8 = 27;
+pub(super) const META_TIME: u8 = 28;
 
 /// The byte after the shard in the rows of [`Space::Stage`](crate::store::storage::Space::Stage):
 /// their kind.

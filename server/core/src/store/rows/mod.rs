@@ -46,6 +46,7 @@
 //! Meta   19 shard(2)                                        vote on the rounds of queue databases
 //! Meta   1A                                                 epoch in which the log is written
 //! Meta   1B shard(2) origin(8) seq(8) epoch(4)              nothing: a segment of the log begins
+//! Meta   1C                                                 last confirmed cluster time
 //! Stage  shard(2) 01 space(1) row                           fetched row, in canonical form
 //! Stage  shard(2) 02 origin(8) seq(8)                       delta retained during a rebuild
 //! Stage  shard(2) 03 row                                    slot as it was before a rebuild
@@ -183,6 +184,7 @@ mod sealed;
 mod segments;
 mod settled;
 mod strangers;
+mod time;
 mod tally;
 mod version;
 mod votes;
@@ -223,6 +225,7 @@ pub(crate) use segments::{
 };
 pub(crate) use strangers::{Strangers, get_strangers, put_strangers};
 pub(crate) use tally::{Reweighed, Tally};
+pub(crate) use time::{get_time, put_time};
 pub(crate) use version::{get_version, put_version};
 pub(crate) use votes::{get_vote, put_vote};
 pub(crate) use wipes::{WipeRow, delete_wipe, put_wipe, wipes};

@@ -147,12 +147,15 @@ fn meta(batch: &mut Batch, disk: &MemStorage, row: &[u8]) -> Result<(), StorageE
             put_format(batch, format, shards);
         }
         keys::META_VERSION => put_version(batch, get_version(disk)?.ok_or_else(bad)?),
-        keys::META_STRANGERS | keys::META_SETTLED | keys::META_OPEN_EPOCH if row.len() > 1 => {
+        keys::META_STRANGERS | keys::META_SETTLED | keys::META_OPEN_EPOCH | keys::META_TIME
+            if row.len() > 1 =>
+        {
             return Err(bad());
         }
         keys::META_STRANGERS => put_strangers(batch, &get_strangers(disk)?),
         keys::META_SETTLED => put_settled(batch, &get_settled(disk)?),
         keys::META_OPEN_EPOCH => put_open_epoch(batch, get_open_epoch(disk)?),
+        keys::META_TIME => put_time(batch, get_time(disk)?),
         keys::META_SEGMENT => {
             // Readers ignore the value.
             open_row(Space::Meta, row, &disk.get(Space::Meta, row)?.ok_or_else(bad)?, |_| Ok(()))?;
