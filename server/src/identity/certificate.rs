@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::sync::Arc;
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
 pub(super) const UNSUPPORTED_KEY: &str =
     "unsupported type or size of key: use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits";
@@ -76,6 +76,12 @@ impl Certificate {
         let ends =
             self.chain().iter().map(|certificate| parsed(certificate).validity().not_after.timestamp());
         ends.min().expect("a chain is not empty")
+    }
+
+    /// True if a certificate is not valid yet by this machine's clock. Nothing else of it is
+    /// checked.
+    pub fn is_in_future(other: &CertificateDer<'_>) -> bool {
+        X509Certificate::from_der(other).is_ok_and(|(_, other)| ASN1Time::now() < other.validity().not_before)
     }
 
     /// True if another certificate begins later than this one. Nothing else of it is checked.

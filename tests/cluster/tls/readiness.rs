@@ -1,7 +1,7 @@
 //! Nodes that are shut out of their cluster are not ready, and their peers are.
 
 use super::operator::{Operator, snippet};
-use meridian_harness::{Cluster, NodeProcess, wait_until};
+use meridian_harness::{Cluster, NodeProcess, Program, Scratch, wait_until};
 use std::time::SystemTime;
 
 /// Starts n1 and n2: neither has a third node to tell it which of the two is wrong.
@@ -54,6 +54,21 @@ fn a_node_with_an_expired_certificate_is_not_ready_until_it_is_renewed() {
     cluster.nodes[1].restart_unready().unwrap();
     check_shut_out(&cluster.nodes[0], &cluster.nodes[1], "its certificate has expired");
     renew(&operator, &mut cluster);
+}
+
+#[test]
+fn a_node_whose_clock_is_before_the_certificates_of_its_peers_is_not_ready() {
+    let scratch = Scratch::new("tls-early");
+    let compiler = Program::new("cc").words("-shared -fPIC -x c - -o clock.so");
+    compiler.current_dir(scratch.path()).input(include_str!("../../api/backup/clock.c")).run().unwrap();
+    let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
+    cluster.wait_converged().unwrap();
+    let early = &mut cluster.nodes[2];
+    early.terminate().unwrap();
+    early.set_env("LD_PRELOAD", scratch.path().join("clock.so"));
+    early.set_env("CLOCK_AHEAD_S", "-259200");
+    early.restart_unready().unwrap();
+    check_shut_out(&cluster.nodes[0], &cluster.nodes[2], "check its clock");
 }
 
 #[test]

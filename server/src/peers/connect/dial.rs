@@ -1,6 +1,7 @@
 //! Connecting to peers: dialling, accepting, and the handshake.
 
 use super::link;
+use crate::identity::Certificate;
 use crate::peers::quic::frame;
 use crate::peers::quic::verifier::Shown;
 use crate::peers::streams::messages::SendTerms;
@@ -122,6 +123,9 @@ impl PeersState {
     fn note_objection(&self, error: &HandshakeError, certificate: &CertificateDer<'_>) {
         let Some(peer) = self.handshake.cluster.node_of(certificate) else { return };
         let objection = match error {
+            HandshakeError::Connection(_) if Certificate::is_in_future(certificate) => {
+                Some(Objection::EARLY_CLOCK)
+            }
             HandshakeError::Connection(error) => Objection::of_error(
                 error,
                 self.endpoint.bundles.borrow().certificate.is_older_than(certificate),

@@ -34,6 +34,11 @@ impl Objection {
     pub(in crate::peers) const OLD_PROTOCOL: Objection =
         Objection::Proven("its protocol is too old: upgrade this node");
 
+    /// The objection to a peer whose certificate is not valid yet. This node ends the handshake
+    /// before the peer can object.
+    pub(in crate::peers) const EARLY_CLOCK: Objection =
+        Objection::Disputed("their certificates are not valid yet at its time: check its clock");
+
     /// Returns the objection in the end of a connection that this node has dialled. `is_older` is
     /// true if the peer has the newer certificate.
     pub(in crate::peers) fn of_error(error: &ConnectionError, is_older: bool) -> Option<Objection> {
