@@ -17,7 +17,12 @@ fn busy_script(connection: &mut Connection) -> String {
         began.elapsed()
     };
     let fastest = (0..5).map(measure).min().expect("five times");
-    format!("for i = 1, {} do end return redis.call('INCR', 'runs')", 4.0 * 5e6 / fastest.as_secs_f64())
+    // Only at its end does it show that it needs more memory than a command gets at first.
+    format!(
+        "for i = 1, {} do end redis.call('SET', 'large', string.rep('v', 5e6))
+        return redis.call('INCR', 'runs')",
+        4.0 * 5e6 / fastest.as_secs_f64()
+    )
 }
 
 #[test]

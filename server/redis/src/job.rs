@@ -38,6 +38,9 @@ const LONG_READ_ROWS_MAX: usize = 100_000;
 const STEP_BYTES_MAX: usize = 1 << 20;
 /// Time of scripts after which a step ends.
 const STEP_SCRIPT_TIME_MAX: Duration = Duration::from_millis(2);
+/// Time of the scripts of a write that may still have to run again with more memory. Their reads
+/// count for no limit, so only this bounds the work that is repeated.
+const TRIAL_TIME_MAX: Duration = Duration::from_millis(250);
 /// Time of all scripts of a rehearsal. A loop may not end there, because no write takes effect.
 const REHEARSAL_TIME_MAX: Duration = Duration::from_millis(25);
 /// Number of bytes of replies after which a run ends. The client gets them before the job goes on.
@@ -186,6 +189,8 @@ pub struct Run {
     pub bytes_max: usize,
     /// True if the last step has ended at [`Run::bytes_max`]. Nothing of the next unit is applied.
     pub lacks_memory: bool,
+    /// True if that unit needs [`UNIT_BYTES_MAX`], because it takes too long to be tried with less.
+    pub lacks_all_memory: bool,
     /// True if the job runs in the rounds of a queue database.
     pub is_in_rounds: bool,
     /// The time of the last such round. A long read takes it, because at a later time it could see
@@ -224,6 +229,7 @@ impl Run {
             flushed_by_scripts: 0,
             bytes_max: UNIT_BYTES_MAX,
             lacks_memory: false,
+            lacks_all_memory: false,
             is_in_rounds: false,
             round_time: None,
             kept_as: None,
@@ -277,11 +283,15 @@ impl Run {
             let mut budget = Budget::new(rows_max, bytes_max);
             budget.is_of_write = unit.writes();
             let reader_time_max = if terms.writes == 0 { lua::READER_TIME_MAX } else { Duration::MAX };
-            let time = ScriptTime::new(reader_time_max.min(*script_time_max));
+            let time_max = reader_time_max.min(*script_time_max);
+            let is_trial = budget.is_of_write && bytes_max < BYTES_MAX && time_max > TRIAL_TIME_MAX;
+            let time = ScriptTime::new(if is_trial { TRIAL_TIME_MAX } else { time_max });
             let mut call = Call::new(store, audience, terms, shards.as_ref(), budget, time, written);
             (call.shed, call.aliases) = (*shed, self.aliases);
             let outcome = run_unit(unit, &mut call);
-            if call.budget.lacks_bytes && bytes_max < BYTES_MAX {
+            self.lacks_all_memory =
+                is_trial && call.script_time.taken >= time.max && outcome.as_ref().is_err_and(Error::undoes);
+            if self.lacks_all_memory || call.budget.lacks_bytes && bytes_max < BYTES_MAX {
                 assert!(!call.has_written, "a unit that reaches a limit is undone");
                 (self.decided, self.lacks_memory) = (chosen, true);
                 break;

@@ -1,7 +1,8 @@
 //! The memory of a run: the data that its units read and write, and its replies.
 //!
 //! The size is unknown beforehand. So a step gets a limit, and a unit that exceeds it is undone. It
-//! runs again when more is reserved: first a modest amount, then enough for the largest unit.
+//! runs again when more is reserved: first a modest amount, then enough for the largest unit. A
+//! long script gets that at once.
 
 use crate::net::pool::{MODEST_BYTES_MAX, MemoryPool, Reservation, UNCOUNTED_BYTES};
 use crate::service::error::ServiceError;
@@ -39,9 +40,14 @@ pub(super) fn count_step(pool: &Arc<MemoryPool>, run: &mut Run, memory: &mut Res
     if !mem::take(&mut run.lacks_memory) {
         return None;
     }
-    let wanted = if run.bytes_max < MODEST_BYTES_MAX { MODEST_BYTES_MAX } else { UNIT_BYTES_MAX };
-    if wanted == UNIT_BYTES_MAX && !run.replies.is_empty() {
-        // The unit may fit once the client has taken these replies.
+    let is_modest = run.bytes_max < MODEST_BYTES_MAX && !run.lacks_all_memory;
+    let wanted = if is_modest { MODEST_BYTES_MAX } else { UNIT_BYTES_MAX };
+    // The unit may fit once the client has taken these replies.
+    let has_replies = wanted == UNIT_BYTES_MAX && !run.replies.is_empty();
+    // The attempt may have outlasted the tenure. The job must wait for the next one here: after a
+    // refusal its sender would begin anew, without the memory.
+    let needs_tenure = run.is_in_rounds && !run.has_begun();
+    if has_replies || needs_tenure {
         return Some(wanted);
     } else if let Some(reserved) = pool.try_reserve(wanted) {
         *memory = reserved;
