@@ -207,9 +207,15 @@ impl Survey {
 
 /// Returns the placements of which the log may have deltas. The map may have lost them.
 pub fn placements(disk: &dyn Read) -> Vec<PlacementName> {
+    // A lost table of the log fails the search for every possible name, and looking for the shards
+    // of them all takes many minutes. The row of the format shows that the notes were not lost.
+    let opened = rows::get_residence(disk).ok().filter(|_| matches!(rows::get_format(disk), Ok(Some(_))));
+    let opened = opened.map(|row| row.map(|(_, names)| names).unwrap_or_default());
     let may_have_deltas = |name: PlacementName, epoch: LogEpoch| {
         let from = epoch.row(&ShardId::at(Some(name), 0).0.to_be_bytes());
-        let Ok(first) = first_row(disk, &epoch.row(&[]), &from) else { return true };
+        let Ok(first) = first_row(disk, &epoch.row(&[]), &from) else {
+            return opened.as_ref().is_none_or(|opened| opened.contains(&name));
+        };
         let shard = first.as_ref().and_then(|row| LogEpoch::split(row).1.first_chunk());
         shard.is_some_and(|shard| ShardId(u16::from_be_bytes(*shard)).placement() == Some(name))
     };

@@ -3,12 +3,12 @@
 use super::*;
 use crate::base::codec::Encode as _;
 use crate::base::hlc::Hlc;
-use crate::base::name::{Bucket, Key};
+use crate::base::name::{Bucket, Key, ShardCount};
 use crate::base::path::Path;
 use crate::causal::delta::{Change, Effect};
 use crate::store::merkle::{CountProgress, Seed};
 use crate::store::rows::Tally;
-use crate::store::storage::{Batch, MemStorage, Storage, Visit};
+use crate::store::storage::{Batch, Look, MemStorage, Storage, Visit};
 use alloc::vec;
 use proptest::prelude::*;
 
@@ -33,12 +33,7 @@ impl BadBlocks {
 }
 
 impl Read for BadBlocks {
-    fn look(
-        &self,
-        space: Space,
-        key: &[u8],
-        look: crate::store::storage::Look<'_>,
-    ) -> Result<(), StorageError> {
+    fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
         if self.is_bad(key) { Err(broken()) } else { self.disk.look(space, key, look) }
     }
 
@@ -166,6 +161,39 @@ fn deltas_are_found_in_their_epochs_without_the_index() {
     let (_, given, salvaged) = salvage(&disk, &[]);
     assert_eq!(given, [1, 2, 3, 4, 5, 7].map(|seq| (1, seq)));
     assert_eq!((salvaged.given, salvaged.waiting), (5, 1));
+    assert_eq!(placements(&disk), [name]);
+}
+
+#[test]
+fn an_unreadable_log_may_have_only_the_placements_that_were_opened() {
+    struct LostLog(MemStorage);
+    impl Read for LostLog {
+        fn look(&self, space: Space, key: &[u8], look: Look<'_>) -> Result<(), StorageError> {
+            self.0.look(space, key, look)
+        }
+
+        fn scan(
+            &self,
+            space: Space,
+            prefix: &[u8],
+            from: &[u8],
+            visit: Visit<'_>,
+        ) -> Result<(), StorageError> {
+            if space == Space::Log { Err(broken()) } else { self.0.scan(space, prefix, from, visit) }
+        }
+
+        fn scan_back(&self, _: Space, _: &[u8], _: Option<&[u8]>, _: Visit<'_>) -> Result<(), StorageError> {
+            Err(broken())
+        }
+    }
+    let (mut disk, mut batch) = (LostLog(MemStorage::default()), Batch::default());
+    assert_eq!(placements(&disk).len(), PlacementName::all().count(), "the notes are lost too");
+    rows::put_format(&mut batch, 11, ShardCount::new(4).unwrap());
+    disk.0.write(&batch).unwrap();
+    assert_eq!(placements(&disk), []);
+    let name = PlacementName::new(b"eu").unwrap();
+    rows::put_residence(&mut batch, "eu", &[name]);
+    disk.0.write(&batch).unwrap();
     assert_eq!(placements(&disk), [name]);
 }
 
