@@ -365,7 +365,7 @@ fn recover_deltas(service: &Service, damaged: &DamagedDb) -> anyhow::Result<()> 
         };
         let salvaged = give_shard(service, &disk, &survey, shard, give).context("the node is stopping")?;
         sender.send(shard);
-        service.metrics.recovered.increment(salvaged.given + salvaged.waiting);
+        service.metrics.recovered.increment(salvaged.given);
         given += salvaged.given;
         waiting += salvaged.waiting;
         wanted.push((shard, salvaged.vector));

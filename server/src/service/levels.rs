@@ -199,7 +199,7 @@ fn unanswered(level: Level, Waited { copies, wanted, .. }: Waited) -> ServiceErr
     let level = level.as_str();
     let detail = format!(
         "the level `{level}` needs {wanted} nodes, and {copies} have answered in time with a complete copy (a new \
-         disk must first catch up): try again later, use another node, or use the level `local`"
+         or full disk must first catch up): try again later, use another node, or use the level `local`"
     );
     ServiceError::new(Code::LevelUnreachable, detail)
 }

@@ -172,7 +172,7 @@ export class Call {
     if (error.code === "idempotency_expired" && this.#isNew && this.#outcome === "not_applied") {
       // The node cannot know that this key was made a moment ago.
       error.outcome = "not_applied";
-      error.message = `${error.code}: the clock of this machine is far behind: set it`;
+      error.message = `${error.code}: this clock is far behind the node's: check both`;
     }
     if (error.outcome !== "not_applied") this.#bind(endpoint, pin, error.outcome);
     if (pin && refusesPin(error)) error.temporary = true;

@@ -118,7 +118,7 @@ class Attempts:
         if error.code == "idempotency_expired" and self._is_new and self.outcome == "not_applied":
             # The node cannot know that this key was made a moment ago.
             error.outcome = "not_applied"
-            error.args = (f"{error.code}: the clock of this machine is far behind: set it",)
+            error.args = (f"{error.code}: this clock is far behind the node's: check both",)
         if error.outcome != "not_applied":
             if self.outcome != "applied":
                 self.outcome = error.outcome

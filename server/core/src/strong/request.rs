@@ -275,7 +275,9 @@ pub enum StrongError {
     #[error("the Idempotency-Key is too old: an earlier attempt may have been applied")]
     KeyExpired,
     /// The time of the idempotency key is in the future.
-    #[error("the time in the Idempotency-Key is more than an hour ahead: check the client's clock")]
+    #[error(
+        "the time in the Idempotency-Key is more than an hour ahead: check the clocks of client and node"
+    )]
     KeyAhead,
     /// The idempotency key names another request.
     #[error("the Idempotency-Key was used for another request: use a new key for each request")]

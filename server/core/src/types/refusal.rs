@@ -105,7 +105,9 @@ pub enum Refusal {
     #[error("this node has not received yet what the context has seen: send the request again")]
     ContextAhead,
     /// The `Idempotency-Key` is later than the time of this node.
-    #[error("the time in the Idempotency-Key lies more than an hour ahead: check the client's clock")]
+    #[error(
+        "the time in the Idempotency-Key lies more than an hour ahead: check the clocks of client and node"
+    )]
     KeyAhead,
     /// The `Idempotency-Key` is so old that receipts of it may be deleted.
     #[error("the Idempotency-Key is too old: find out whether the write was done before")]

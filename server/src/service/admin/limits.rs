@@ -31,7 +31,7 @@ pub(super) fn of_node(name: &str, details: &StatusDetails) -> impl Iterator<Item
     let of_damage = (damaged_dbs > 0).then(|| {
         format!(
             "{name} keeps {damaged_dbs} of at most {DAMAGED_DBS_MAX} damaged databases, and does not start with \
-             more: check its disk, and delete `db.damaged-*` once the cluster is healthy"
+             more: check its disk, and delete each `db.damaged-*` that contains the file RECOVERED"
         )
     });
     let of_commands = limited_s_ago.filter(|ago_s| *ago_s < LIMITED_WARNING_S).map(|_| {
