@@ -12,6 +12,7 @@ import { Queue } from "meridian-kv/recipes/queue";
 import { testBatches } from "./batches.mjs";
 import { testDocuments } from "./documents.mjs";
 import { BINARY, Nodes, PATIENCE, PORT, serveOnce } from "./nodes.mjs";
+import { testOptions } from "./options.mjs";
 import { testSending } from "./sending.mjs";
 
 const bytes = (...numbers) => new Uint8Array(numbers);
@@ -64,6 +65,7 @@ test("the README prints what it says", () => {
 
 testBatches(test, SHARED);
 testDocuments(test, SHARED);
+testOptions(test, SHARED);
 testSending(test, SHARED);
 
 test("the package knows the error codes of the node", async () => {

@@ -17,6 +17,9 @@ async function updates(client) {
   await same(document.update(() => {}), undefined);
   await same(document.update(() => ({ n: [1] }), { ttl: 600_000 }), { n: [1] });
   assert.ok((await bucket.read("d")).expiresIn > 0);
+  await same(document.update(() => {}, { ttl: 6_000_000 }), { n: [1] });
+  assert.ok((await bucket.read("d")).expiresIn > 600_000);
+  await same(bucket.json("none").update(() => {}, { ttl: 600_000 }), undefined);
   const seen = [];
   const tenfold = async (value) => {
     seen.push(value.n[0]);

@@ -166,6 +166,9 @@ class Calls(Base):
         self.assertIsNone(bucket.update("d", lambda _: None))
         self.assertEqual(bucket.update("d", lambda _: {"n": [1]}, ttl=600), {"n": [1]})
         self.assertIsNotNone(bucket.read("d").expires_in)
+        self.assertEqual(bucket.update("d", lambda _: None, ttl=6000), {"n": [1]})
+        self.assertGreater(bucket.read("d").expires_in, 600)
+        self.assertIsNone(bucket.update("none", lambda _: None, ttl=600))
         seen = []
 
         def tenfold(document):
@@ -184,6 +187,17 @@ class Calls(Base):
         batch = Batch().update(bucket.name, "e", None, [1]).update(bucket.name, "d", None, [1])
         codes = [it.error and it.error.code for it in client.batch(batch)]
         self.assertEqual((codes, bucket.get("e")), ([None, "condition_failed"], [1]))
+
+    def test_a_bucket_with_a_level_lists_its_keys(self):
+        bucket = self.connect(SHARED).bucket(self.bucket().name, level="quorum")
+        bucket.put("k", 1)
+        self.assertEqual([entry.key for entry in bucket.entries()], ["k"])
+
+    def test_a_raw_field_is_stored_without_quotes(self):
+        bucket = self.bucket()
+        bucket.edit("m", Edit().put("name", "Ada", raw=True).put("photo", b"\xff", raw=True))
+        self.assertEqual(bucket.read("m", path="name").content_type[:10], "text/plain")
+        self.assertEqual([bucket.get("m", path=it) for it in ("name", "photo")], ["Ada", b"\xff"])
 
     def test_each_type_has_its_calls(self):
         bucket = self.bucket()

@@ -435,7 +435,8 @@ export class Bucket {
     const { values = true } = checkOptions(options, ["start", "end", "reverse", "values"]);
     let cursor;
     do {
-      const query = { ...options, prefix, values, limit: PAGE_MAX, cursor };
+      // A listing has no level, also in a bucket that has one.
+      const query = { ...options, prefix, values, limit: PAGE_MAX, cursor, consistency: undefined };
       /** @type {{keys: unknown[], next?: string}} */
       const page = (await this.#requests.send("GET", query)).value();
       yield* page.keys.map(fromListing);

@@ -61,10 +61,12 @@ export class Requests {
    * Does the work of `Document.update`.
    * @param {Key} key
    * @param {(value: any) => unknown} change
-   * @param {{path: (string | number)[], id?: string}} options These, and the parameters of the write.
+   * @param {{path: (string | number)[], id?: string, ttl?: number}} options These, and the other
+   *   parameters of the write.
    * @returns {Promise<any>}
    */
-  update(key, change, { path, id, ...query }) {
+  async update(key, change, { path, id, ...query }) {
+    let hasWritten = false;
     const within = (/** @type {Session | undefined} */ session) =>
       new Requests(this.#client, this.#name, { ...this.#options, session });
     /** @type {import("../../recipes/javascript/document.mjs").Place} */
@@ -73,9 +75,17 @@ export class Requests {
       id,
       session: this.#options.session,
       read: async (session) => (await within(session).read(key, { path: path.map(String), type: "json" }))?.value,
-      write: (session, bytes) => within(session).send("POST", { ...query, key }, bytes),
+      write: async (session, bytes) => {
+        await within(session).send("POST", { ...query, key }, bytes);
+        hasWritten = true;
+      },
     };
-    return update(this.#client, place, change);
+    const value = await update(this.#client, place, change);
+    // An update without a difference sends nothing, but the caller counts on the new time.
+    if (!hasWritten && query.ttl !== undefined) {
+      await this.setExpiry(key, { op: "expire", ttl: duration(query.ttl) });
+    }
+    return value;
   }
 
   /**

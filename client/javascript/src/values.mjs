@@ -82,13 +82,15 @@ export class Edit {
   ops = [];
 
   /**
-   * Sets a register or a multi to a JSON value.
+   * Sets a register or a multi to a JSON value. With `raw`, a string is stored as text and a
+   * `Uint8Array` unchanged, as the clients of Redis store them.
    * @param {Path} path
    * @param {unknown} value
-   * @param {{type?: "multi"}} [options]
+   * @param {{type?: "multi", raw?: boolean}} [options]
    */
   put(path, value, options = {}) {
-    return this.#add(path, { op: "set", value, ...checkOptions(options, ["type"]) });
+    const { type, raw } = checkOptions(options, ["type", "raw"]);
+    return this.#add(path, { op: "set", ...(raw ? toItem(value) : { value }), ...(type && { type }) });
   }
 
   /**

@@ -289,6 +289,8 @@ class Calls(ElementCalls, DocumentCalls):
         """Yields the keys from `start` to before `end` in byte order. This is not a snapshot."""
         bounds = {"prefix64": prefix, "start64": start, "end64": end}
         query = {**bounds, "reverse": reverse, "values": values, "limit": PAGE_MAX}
+        # A listing has no level, also in a bucket that has one.
+        query["consistency"] = None
         while True:
             page = (await self._send("GET", query)).value(decimals=self.decimals)
             for listed in page["keys"]:

@@ -5,7 +5,7 @@ from decimal import Decimal
 from typing import Any
 
 from .base import BaseBucket
-from .recipes.client import Session
+from .recipes.client import Session, duration
 from .recipes.document import ABSENT, update
 from .values import Key, Place, steps
 
@@ -33,6 +33,7 @@ class DocumentCalls(BaseBucket):
         that identifies the items of arrays, in place of "id".
         """
         fields = {"path": steps(path), **({} if id is None else {"id": id})}
+        has_written = False
 
         def exact(session: Session | None) -> BaseBucket:
             return BaseBucket(self.client, self.name, self.level, session, decimals=True)
@@ -42,9 +43,15 @@ class DocumentCalls(BaseBucket):
             return entry.value if entry else ABSENT
 
         async def write(session: Session | None, op: dict[str, Any]) -> None:
+            nonlocal has_written
             await exact(session)._post(key, {**op, **fields}, ttl=ttl, initial_ttl=initial_ttl)
+            has_written = True
 
-        return await update(self.client, self.session, read, write, change, self.decimals)
+        value = await update(self.client, self.session, read, write, change, self.decimals)
+        # An update without a difference sends nothing, but the caller counts on the new time.
+        if not has_written and ttl is not None:
+            await self._set_expiry(key, {"op": "expire", "ttl": duration(ttl)})
+        return value
 
     async def merge(
         self: BaseBucket,

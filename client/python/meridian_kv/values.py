@@ -76,9 +76,14 @@ class Edit:
     def __init__(self) -> None:
         self.ops: list[dict[str, object]] = []
 
-    def put(self, path: Path, value: object, *, type: Literal["multi"] | None = None) -> "Edit":
-        """Sets a register or a multi to a JSON value."""
-        return self._add(path, op="set", value=value, type=type)
+    def put(
+        self, path: Path, value: object, *, type: Literal["multi"] | None = None, raw: bool = False
+    ) -> "Edit":
+        """Sets a register or a multi to a JSON value.
+
+        With `raw`, a str is stored as text and bytes unchanged, as the clients of Redis store them.
+        """
+        return self._add(path, op="set", type=type, **(to_item(value) if raw else {"value": value}))
 
     def delete(self, path: Path) -> "Edit":
         """Removes a field and everything below it."""

@@ -132,7 +132,19 @@ export class Client {
         }
       }
     };
-    return (session.turn = session.turn.then(send, send));
+    const earlier = session.turn;
+    const sent = earlier.then(send, send);
+    // The caller may have left before this turn comes, and then nobody takes its error.
+    session.turn = sent.catch(() => {});
+    const { signal } = options;
+    if (!signal) return sent;
+    return new Promise((resolve, reject) => {
+      const leave = () => reject(signal.reason);
+      if (signal.aborted) leave();
+      signal.addEventListener("abort", leave);
+      void earlier.finally(() => signal.removeEventListener("abort", leave));
+      sent.then(resolve, reject);
+    });
   }
 
   /**
