@@ -1,10 +1,14 @@
 //! The tools of Redis, HAProxy and the Prometheus exporter, with their usual settings.
 
 use crate::setup::{expect, numbered, spread, start};
+use meridian_harness::http::Client;
 use meridian_harness::redis_server::{program, unpacked};
 use meridian_harness::resp::Connection;
 use meridian_harness::{NodeProcess, Program, Scratch, ports, wait_until};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
+use std::time::Duration;
 use std::{env, fs};
 
 /// Names a program that `make check` has unpacked, or else one in the search path.
@@ -68,11 +72,14 @@ fn pipe_stat_and_memkeys_show_the_keys_of_spread_data() {
 fn haproxy_uses_the_nodes_that_run_as_documented() {
     let scratch = Scratch::new("haproxy");
     let mut cluster = start(&scratch, &["", ""]);
-    let address = ports::unused().unwrap();
+    let [address, http] = [(); 2].map(|()| ports::unused().unwrap());
     let page = include_str!("../../docs/proxies.md");
     let documented = page.split("```haproxy\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
     let configuration = documented
         .replace("127.0.0.1:6379", &address.to_string())
+        .replace("127.0.0.1:8080", &http.to_string())
+        .replace("127.0.0.1:7480", &cluster.nodes[0].address().to_string())
+        .replace("127.0.0.1:7481", &cluster.nodes[1].address().to_string())
         .replace("127.0.0.1:7680", &cluster.nodes[0].redis().to_string())
         .replace("127.0.0.1:7681", &cluster.nodes[1].redis().to_string());
     let path = scratch.path().join("haproxy.cfg");
@@ -89,8 +96,25 @@ fn haproxy_uses_the_nodes_that_run_as_documented() {
         info.text().lines().find(|line| line.starts_with("tcp_port:")).unwrap().to_owned()
     };
     assert!((0..8).map(port).all(|later| later == port(0)), "a client reaches several nodes");
-    cluster.nodes[0].terminate().unwrap();
-    haproxy.wait_for_log("Server meridian/n1 is DOWN");
+    // The node that has the clients falls silent.
+    let silent = usize::from(port(0) == format!("tcp_port:{}", cluster.nodes[1].redis().port()));
+    let mut waiting = TcpStream::connect(address).unwrap();
+    waiting.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    waiting.write_all(b"PING\r\n").unwrap();
+    waiting.read_exact(&mut [0; 7]).unwrap();
+    cluster.nodes[silent].freeze().unwrap();
+    assert_eq!(waiting.read(&mut [0]).expect("the connection is closed"), 0);
+    haproxy.wait_for_log(&format!("Server http/n{} is DOWN", silent + 1));
+    for _ in 0..4 {
+        let answer = Client::connect(http).unwrap().request("PUT", "/v1/kv/b/k", &[], b"v").unwrap();
+        assert_eq!(answer.status, 204, "{}", answer.text());
+    }
+    cluster.nodes[silent].go_on().unwrap();
+    haproxy.wait_for_log(&format!("Server redis/n{} is UP", silent + 1));
+    let downs = || haproxy.log().matches(&format!("Server redis/n{} is DOWN", silent + 1)).count();
+    let before = downs();
+    cluster.nodes[silent].terminate().unwrap();
+    wait_until(|| downs() > before, || haproxy.log());
     (1..=4).for_each(|count| expect(&mut Connection::open(address), &format!("INCR k -> {count}")));
 }
 
