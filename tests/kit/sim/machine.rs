@@ -4,6 +4,7 @@
 //! then are their outputs sent.
 
 use super::damage::{DiskDamage, DurableVector, reports_loss};
+use super::expiring::clocks::{AGREED_ERROR_MS_MAX, true_ms};
 use super::full_disk::FreeSpace;
 use super::members::node_config;
 use crate::history::End;
@@ -69,7 +70,8 @@ pub(super) struct Machine {
     /// True if the process crashes as soon as background work is in progress.
     pub(super) crashes_while_busy: bool,
     pub(super) clock: MachineClock,
-    /// The highest time that the node has read, or has agreed on with its peers, in milliseconds.
+    /// The highest time that the node has read, has agreed on with its peers, or has resumed from
+    /// its disk, in milliseconds.
     pub(super) wall_ms_highest: u64,
 }
 
@@ -181,6 +183,9 @@ impl Machine {
         let before = (!brings).then(|| self.received_from_peers());
         let stepped = self.node.step(now, &self.disk, input);
         self.wall_ms_highest = self.wall_ms_highest.max(self.node.agreed_time(now).map_or(0, |time| time.0));
+        // A stored time was confirmed, so it cannot have run ahead of most clocks.
+        let resumed_ms = self.node.cluster_time(now).0.min(true_ms(now_us) + AGREED_ERROR_MS_MAX);
+        self.wall_ms_highest = self.wall_ms_highest.max(resumed_ms);
         stepped.map_err(|error| format!("the node reports an error of a healthy disk: {error}"))?;
         match before {
             // A copy that others hold now may be deleted meanwhile.

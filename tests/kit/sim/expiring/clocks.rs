@@ -10,10 +10,10 @@ use rand::RngExt;
 const JUMP_MS: i64 = 2 * DAY_MS as i64;
 
 /// Maximum error of an agreed time: most clocks are wrong by up to 5 s, and their reports are late.
-const AGREED_ERROR_MS_MAX: u64 = 10_000;
+pub(in crate::sim) const AGREED_ERROR_MS_MAX: u64 = 10_000;
 
 /// Returns the time of a clock that is right.
-pub(super) fn true_ms(now_us: u64) -> u64 {
+pub(in crate::sim) fn true_ms(now_us: u64) -> u64 {
     MachineClock::default().now(now_us).wall_ms
 }
 

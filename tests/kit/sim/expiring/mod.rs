@@ -10,7 +10,7 @@
 //!
 //! At the end, no node may have a row of a key that does not exist, in any bucket.
 
-mod clocks;
+pub(super) mod clocks;
 mod items;
 mod late;
 mod ledger;
