@@ -370,6 +370,19 @@ fn timed_a_node_is_ready_once_it_supports_homes_and_full_disks_refuse_producers(
     let put = || cluster.nodes[at].request("PUT", "/v1/kv/queue:16/k", &[], b"v").unwrap();
     wait_until(|| put().text().contains("disk_full"), || put().text());
     expect(connection, r#"XREADGROUP GROUP g c STREAMS s > -> [["s", [["1-1"…; XACK s g 1-1 -> 1"#);
+
+    // Without any space, no node can follow the home. Clients need not wait as for a long script.
+    let _disks = others.map(|at| conditions::fill_disk(&cluster.nodes[at], 8 << 20).unwrap());
+    for other in others {
+        let delete = || cluster.nodes[other].request("DELETE", "/v1/kv/b/k", &[], b"").unwrap();
+        wait_until(|| delete().status == 507, || delete().text());
+    }
+    let mut connection = connect(&cluster).swap_remove(others[0]);
+    cluster.nodes[at].terminate().unwrap();
+    let asked = Instant::now();
+    let reply = connection.say("XLEN s");
+    assert!(reply.starts_with("-LOADING") && reply.contains("disk space"), "{reply}");
+    assert!(asked.elapsed().as_secs() < 30, "{:?}", asked.elapsed());
 }
 
 #[test]

@@ -74,7 +74,9 @@ pub(super) fn ends_search(service: &Service, shard: ShardId, began: Instant, las
         map.data_nodes().map(|(node, _)| *node).filter(is_holder).filter(counts).collect();
     let routes = service.homes.routes.load();
     let reached = routes.of(Some(shard)).iter().filter(|holder| holders.contains(&holder.id)).count();
-    2 * reached <= holders.len() || elapsed >= service.limits.job_time_max()
+    // A holder without any disk space cannot become the home, and the others are probably as full.
+    let is_full = service.node.room() == Room::None;
+    is_full || 2 * reached <= holders.len() || elapsed >= service.limits.job_time_max()
 }
 
 impl Service {

@@ -90,7 +90,9 @@ pub enum Refusal {
     )]
     Moved,
     /// The write is to a queue database, and this node is not its home.
-    #[error("the queue database has no home at the moment: it needs a majority of its holders")]
+    #[error(
+        "the queue database has no home at the moment: it needs a majority of its holders, with disk space"
+    )]
     NoHome,
     /// A command, MULTI or script writes more than so many MiB to a queue database.
     #[error("too much data: a command, MULTI or script may write {0} MiB to a queue database")]
