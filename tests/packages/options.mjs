@@ -18,9 +18,17 @@ export function testOptions(test, endpoints) {
   test("a raw field is stored without quotes", async () => {
     const [bucket, raw] = [client.bucket("raw-fields"), { raw: true }];
     await bucket.edit("m", new Edit().put("name", "Ada", raw).put("photo", new Uint8Array([255]), raw));
+    await bucket.edit("m", new Edit().put("photo", (await bucket.get("m")).photo, raw));
     const name = await bucket.read("m", { path: "name" });
     assert.deepEqual([name.value, name.contentType.split(";")[0]], ["Ada", "text/plain"]);
     assert.deepEqual([...(await bucket.get("m", { path: "photo" }))], [255]);
+  });
+
+  test("a push and an increment in a document set its time to live", async () => {
+    const bucket = client.bucket("expiring-documents");
+    await bucket.json("pushed").push("items", 1, { ttl: 600_000 });
+    await bucket.json("counted").increment("n", 1, { ttl: 600_000 });
+    for (const key of ["pushed", "counted"]) assert.ok((await bucket.read(key)).expiresIn > 0, key);
   });
 
   test("a signal ends a call that waits for its turn in a session", async () => {

@@ -196,6 +196,7 @@ class Calls(Base):
     def test_a_raw_field_is_stored_without_quotes(self):
         bucket = self.bucket()
         bucket.edit("m", Edit().put("name", "Ada", raw=True).put("photo", b"\xff", raw=True))
+        bucket.edit("m", Edit().put("photo", bucket.get("m")["photo"], raw=True))
         self.assertEqual(bucket.read("m", path="name").content_type[:10], "text/plain")
         self.assertEqual([bucket.get("m", path=it) for it in ("name", "photo")], ["Ada", b"\xff"])
 

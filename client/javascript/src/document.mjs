@@ -87,21 +87,23 @@ export class Document {
    * Adds to a number, or to 0. Concurrent increments add up.
    * @param {Path} path
    * @param {number | bigint} [by]
+   * @param {Expiry} [options]
    * @returns {Promise<void>}
    */
-  async increment(path, by = 1) {
+  async increment(path, by = 1, options = {}) {
     if (typeof by !== "bigint" && !Number.isFinite(by)) throw new TypeError(`invalid number ${by}`);
-    await this.#requests.post(this.#key, operation("increment", path, { by }), {}, []);
+    await this.#requests.post(this.#key, operation("increment", path, { by }), options, ["ttl", "initialTtl"]);
   }
 
   /**
    * Appends to an array.
    * @param {Path} path
    * @param {unknown} value
+   * @param {Expiry} [options]
    * @returns {Promise<void>}
    */
-  async push(path, value) {
-    await this.#requests.post(this.#key, operation("push", path, { value }), {}, []);
+  async push(path, value, options = {}) {
+    await this.#requests.post(this.#key, operation("push", path, { value }), options, ["ttl", "initialTtl"]);
   }
 }
 

@@ -83,14 +83,15 @@ export class Edit {
 
   /**
    * Sets a register or a multi to a JSON value. With `raw`, a string is stored as text and a
-   * `Uint8Array` unchanged, as the clients of Redis store them.
+   * `Uint8Array` unchanged, as the clients of Redis store them. So is `{base64}`, the form in which
+   * a map's value has bytes.
    * @param {Path} path
    * @param {unknown} value
    * @param {{type?: "multi", raw?: boolean}} [options]
    */
   put(path, value, options = {}) {
     const { type, raw } = checkOptions(options, ["type", "raw"]);
-    return this.#add(path, { op: "set", ...(raw ? toItem(value) : { value }), ...(type && { type }) });
+    return this.#add(path, { op: "set", ...(raw ? toItem(fromText(value)) : { value }), ...(type && { type }) });
   }
 
   /**
@@ -351,6 +352,15 @@ export function foundKey(key) {
 export function toItem(value) {
   const [, type] = toBody(value);
   return isJson(type) ? { value } : { value: toText(value), content_type: type };
+}
+
+/**
+ * @param {any} value
+ * @returns {unknown} The bytes of `{base64}`, and anything else as it is.
+ */
+function fromText(value) {
+  const isBytes = typeof value?.base64 === "string" && Object.keys(value).length === 1;
+  return isBytes ? Buffer.from(value.base64, "base64") : value;
 }
 
 /**

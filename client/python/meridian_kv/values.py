@@ -82,7 +82,10 @@ class Edit:
         """Sets a register or a multi to a JSON value.
 
         With `raw`, a str is stored as text and bytes unchanged, as the clients of Redis store them.
+        So is `{"base64": …}`, the form in which a map's value has bytes.
         """
+        if raw and isinstance(value, dict) and value.keys() == {"base64"}:
+            value = base64.b64decode(value["base64"], validate=True)
         return self._add(path, op="set", type=type, **(to_item(value) if raw else {"value": value}))
 
     def delete(self, path: Path) -> "Edit":
