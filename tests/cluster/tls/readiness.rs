@@ -62,7 +62,7 @@ fn a_node_whose_clock_is_before_the_certificates_of_its_peers_is_not_ready() {
     let compiler = Program::new("cc").words("-shared -fPIC -x c - -o clock.so");
     compiler.current_dir(scratch.path()).input(include_str!("../../api/backup/clock.c")).run().unwrap();
     let mut cluster = Cluster::start(scratch.path(), 3).unwrap();
-    cluster.wait_converged().unwrap();
+    cluster.wait_healthy().unwrap();
     let early = &mut cluster.nodes[2];
     early.terminate().unwrap();
     early.set_env("LD_PRELOAD", scratch.path().join("clock.so"));
